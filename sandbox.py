@@ -47,6 +47,7 @@ from records.ended import Ended
 from records.features import level_of
 from records.keys import run_order
 from records.record import Record
+from records.ways import disk_of_run
 
 CLOSE_S = 1.0  # to kill everything and clean up when the node stops
 GATHER_S = 0.02  # a start waits this long to be reported together with its end
@@ -350,7 +351,8 @@ class Sandbox:
         slots.append(self.supervisor.reserve())  # A new one starts meanwhile.
         if record.needs.disk:
             await self.disks.refresh()
-            await self.disks.make_room(record.needs.disk)
+            node = str(self._executor.offer["lasting_id"])
+            await self.disks.make_room(disk_of_run(record, batch.run.key, node))
         task = await batch.way.prepare()
         binding = task.view.binding if task.view else UNBOUND
         is_watched = await self.sentry.needs_lookout(batch.watch, record.needs, task)

@@ -167,6 +167,10 @@ class Node:
         """Receive the outcome of a Persist: an error, or ''."""
         self.disk.on_written(number, error)
 
+    def surplus_among(self, digests: set[str]) -> set[str]:
+        """Return the contents to which the bound on kept copies may apply."""
+        raise NotImplementedError
+
     def on_stuck(self, is_stuck: bool) -> None:
         """Learn that the disk has begun to hang, or has answered."""
         self.executor.on_disk(HANGS if is_stuck else "", "queue")

@@ -35,6 +35,7 @@ from cluster.contents.demand import is_large
 from cluster.contents.due_results import Delivery, DueResults
 from cluster.contents.inheritance import Inheritance, parents_of
 from cluster.contents.traces import Trace
+from cluster.contents.unbounded import UnboundedContents
 from cluster.effects import Abandon, Acked, OnAcked, Want
 from cluster.frames import Fields, Order, first_facts, parse_order
 from cluster.replication.acknowledging import Adding, Safety
@@ -49,6 +50,7 @@ from cluster.scheduling.scheduler import Scheduler
 from cluster.scheduling.taking_back import to_take_back
 from cluster.working.releasing import Releases
 from cluster.working.worker import Identity
+from records.digests import is_in_place
 from records.keys import NUMBER_MAX, run_order
 from records.needs import File
 from records.record import FINAL, SMALL_BYTES, UNFINISHED, NewTask, Phase, Record, State
@@ -82,9 +84,11 @@ class Core(Node):
         self.safety = Safety(
             queue, self.replicas, self.members, self.inputs, inventory, self
         )
+        self.safety.lacks_room = lambda task: self.scheduler.room.lacks(task, self.now)
         self.stock.sent_listeners.append(self.safety.on_sent)
         self.deliveries = DueResults(queue, self.chains, self._local_node, self)
         self.readers = Readers(queue)
+        self.unbounded = UnboundedContents()
         self.placement = Placement(self.scheduler, self._dispatch, self)
         self._clairvoyance = Clairvoyance(self, self.members, self.scheduler)
         self.ghosts = self._clairvoyance.ghosts
@@ -288,6 +292,7 @@ class Core(Node):
         self.replicas.on_change(record, is_gone=new is None)
         self.deliveries.on_change(record, is_gone=new is None)
         self.readers.on_change(record)
+        self.unbounded.on_change(record, new)
         self._follow_race(record, old, new)
         source = self.replicas.source
         for run_key, run in record.runs.items():
@@ -404,7 +409,8 @@ class Core(Node):
         """
         adding = Adding()
         for file in {f for task in tasks if not task.origin for f in task.needs.files}:
-            self.stock.on_stored(file.digest, file.size)
+            if not is_in_place(file.digest):  # That may be on a ghost's machine.
+                self.stock.on_stored(file.digest, file.size)
 
         def on_added(
             keys: list[str], are_all_new: bool, error: ValueError | None
@@ -506,6 +512,12 @@ class Core(Node):
             if not record.delivery_error or record.root in ancestors:
                 needed.update(file.digest for file in record.needs.files)
         return needed
+
+    def surplus_among(self, digests: set[str]) -> set[str]:
+        """Return the copies to which the bound applies, on any node. This is a scan."""
+        if self.adder.is_adding or self.is_waiting():  # The queue is incomplete.
+            return set()
+        return digests.difference(self.needed_contents(), self.unbounded.uses)
 
     def handed_on(self, record: Record) -> Inheritance:
         """Return the results of all tasks that a task runs after."""

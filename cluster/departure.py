@@ -54,6 +54,7 @@ class Leave(Enum):
     """Whether a machine may be switched off, from the worst answer to the best."""
 
     ALONE = "there is no other machine"
+    NO_ROOM = "its inputs do not fit on the other machines"
     NO = "a task needs it, or no other machine holds the queue"
     NOT_YET = "copies or first results are still missing"
     MOSTLY = "the same as YES, except for rare types of files"
@@ -168,6 +169,8 @@ class Departure:
                 jobs.add(label)
                 precedents = self._precedents.setdefault(label, _Precedents())
                 precedents.learn(self._core, label)
+            if self._lacks_room(record):
+                return Leave.NO_ROOM
             if answer is Leave.YES and not self._is_copied(record):
                 answer = Leave.NOT_YET
             _, types = kinds.setdefault(_kind_of(record), (record, set()))
@@ -189,6 +192,12 @@ class Departure:
         if not keepers >= self._keepers:
             self._copied.clear()
         self._keepers = keepers
+
+    def _lacks_room(self, record: Record) -> bool:
+        core = self._core
+        return core.scheduler.room.lacks(record, core.now) and not self._is_copied(
+            record
+        )
 
     def _is_copied(self, record: Record) -> bool:
         core = self._core
@@ -308,4 +317,5 @@ def _kind_of(record: Record) -> object:
         is_usual = len(record.runs) == 1 and not needs.worker_conditions
         asks = (asks_of(record), needs.submitter) if is_usual else record.key
     may_repeat = needs.submitter and needs.submitter.may_repeat
-    return record.label, asks, needs.disk // DISK_STEP_BYTES, may_repeat
+    files = needs.disk // DISK_STEP_BYTES, bool(needs.data.unlisted_bytes)
+    return record.label, asks, files, may_repeat

@@ -31,7 +31,7 @@ from records.compat import NamedTuple, TypedDict
 from records.ended import MadeTrace
 from records.estimates import BASES_MAX, Estimate, Estimates
 from records.features import parse_features
-from records.needs import RESOURCES_MAX, parse_resource
+from records.needs import RESOURCES_MAX, parse_path, parse_resource
 from records.record import Content
 
 Fields = Mapping[str, object]  # a frame as it was decoded from JSON
@@ -150,6 +150,7 @@ class Offer(TypedDict):
     memory: int
     free_memory: int | None  # None: all that it offers
     free_disk: int
+    reserve: int  # the bytes of that which copies for other nodes' tasks leave free
     holds: Sequence[str]  # the conditions that hold there, of those that tasks wait for
     meets: Mapping[str, bool]  # requirements that were looked up there (lookups.py)
     tags: list[str]
@@ -190,6 +191,7 @@ def parse_offer(value: object) -> Offer:
         memory=field(fields, "memory", NUMBER),
         free_memory=field(fields, "free_memory", _optional_number),
         free_disk=field(fields, "free_disk", NUMBER),
+        reserve=field(fields, "reserve", NUMBER),
         holds=field(fields, "holds", _texts),
         meets=field(fields, "meets", _dict_of(flag)),
         tags=field(fields, "tags", _texts),
@@ -399,12 +401,14 @@ class Holding(NamedTuple):
     presence: Presence
     source: str  # the id of the node that sent or sends it; '' if it originated here
     estimates: Estimates = ()  # by the node on which it originated
+    changed: str = ""  # if it is GONE because a user's file has changed: that file
 
 
 def _holding(value: object) -> Holding:
-    number, presence, source, estimates = sequence(value)
+    number, presence, source, estimates, changed = sequence(value)
     where = NUMBER(number), Presence(NUMBER(presence)), _word(source)
-    return Holding(*where, tuple(map(_estimate, sequence(estimates)[: 1 + BASES_MAX])))
+    parsed = tuple(map(_estimate, sequence(estimates)[: 1 + BASES_MAX]))
+    return Holding(*where, parsed, parse_path(changed))
 
 
 def _estimate(value: object) -> Estimate:

@@ -201,6 +201,14 @@ class GhostCore(Node):
                     needed.update(content.digest for content in run.results)
         return needed
 
+    def surplus_among(self, digests: set[str]) -> set[str]:
+        """Return those of some contents about which its clairvoyant can decide."""
+        surplus = set(digests)
+        for record in filter(None, map(self.queue.records.get, self.untold)):
+            for run in self._ends(record):
+                surplus.difference_update(content.digest for content in run.outputs)
+        return surplus
+
     # --- the link ---------------------------------------------------------------------
 
     def on_link(self, peer: str, writer: str) -> None:

@@ -5,6 +5,33 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import re
+
+PIECE_BYTES = 1 << 20  # of a file, read at once
+FORGETFUL = r"vfat|msdos|exfat|cifs|smb3|fuse\S*"  # kinds of file systems
+
+
+def forgets_inodes(device: int) -> bool:
+    """Return whether a disk renumbers the files that the kernel has evicted."""
+    with open("/proc/self/mountinfo", "rb") as file:
+        table = os.fsdecode(file.read())
+    number = f"{os.major(device)}:{os.minor(device)}"
+    return re.search(rf"(?m)^\d+ \d+ {number} .* - (?:{FORGETFUL}) ", table) is not None
+
+
+def attributes_of(file: str | int) -> dict[str, bytes]:
+    """Return the extended attributes of a file, which include its ACL."""
+    attributes = {}
+    with contextlib.suppress(OSError):  # Its disk has none.
+        for name in sorted(os.listxattr(file)):
+            attributes[name] = os.getxattr(file, name)
+    return attributes
+
+
+def total_bytes(path: str) -> int:
+    """Return the size of the disk of `path`."""
+    status = os.statvfs(path)
+    return status.f_blocks * status.f_frsize
 
 
 def free_bytes(path: str) -> int:

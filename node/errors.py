@@ -31,6 +31,16 @@ class InputError(OSError):
     """One of the user's files cannot be sent: `filename` and `strerror` say why."""
 
 
+class FileChanged(OSError):
+    """A user's file at `path` no longer has the content that it stood for."""
+
+    TEXT = "the file that had it has changed or gone"
+
+    def __init__(self, digest: str, path: str) -> None:
+        super().__init__(self.TEXT)
+        self.digest, self.path = digest, path
+
+
 def words(error: Exception) -> str:
     """Return an error's message for a user, without the errno prefix."""
     return getattr(error, "strerror", None) or str(error) or repr(error)

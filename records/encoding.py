@@ -13,6 +13,7 @@ from operator import attrgetter
 from typing import Mapping, cast
 
 from records.checks import (
+    DIGEST,
     NUMBER,
     Parser,
     canonical,
@@ -29,6 +30,7 @@ from records.checks import (
 from records.keys import KEY, LABEL, RUN_KEY, WRITER, hash64, is_name, run_order
 from records.needs import (
     COMMAND_BYTES_MAX,
+    FILES_MAX,
     decode_needs,
     parse_file,
     parse_optional_digest,
@@ -127,6 +129,7 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "cold": flag,
     "untraced": flag,
     "covered": flag,
+    "whole": many(DIGEST, FILES_MAX),
     "build": shared(_message),
     "lack": _message,
     "void": _message,

@@ -23,6 +23,10 @@ NO_MACHINE = "no machine can run it; "  # begins the cause of a task that is giv
 HOME_IS_GONE = "the directory has been moved or removed"  # ends a delivery's error
 
 
+INPUT_CHANGED = "{} has changed or gone since the task was added"
+RESULT_CHANGED = "{} has changed or gone since its delivery, and no copy was kept"
+
+
 class CauseKind(Enum):
     """The stored causes on which a decision or a piece of advice depends."""
 
@@ -124,6 +128,7 @@ class Ended(NamedTuple):
     waited: float | None = None
     untraced: bool | None = None
     covered: bool | None = None
+    whole: tuple[str, ...] | None = None
     build: str | None = None
     # For verdicts.py, which decides what they mean.
     void: Void | None = None

@@ -29,6 +29,7 @@ from records.checks import (
     text_to,
 )
 from records.compat import NamedTuple
+from records.digests import is_in_place
 from records.features import parse_features
 from records.keys import LABEL, split_key
 from records.submitter import (
@@ -84,6 +85,17 @@ class Workspace(NamedTuple):
     umask: int | None = None  # the caller's; None if that is unknown
 
 
+class LargeData(NamedTuple):
+    """What keeps a task's inputs from filling disks (D23)."""
+
+    is_large: bool = False  # Its call's inputs exceed the limit, or are read in place.
+    # The digests of large files that all tasks share. A view may read them in parts.
+    divisible: tuple[str, ...] = ()
+    # The size of the files in place that are too many for `Needs.files`. Only their
+    # manifest lists them, and a worker gets them from the caller.
+    unlisted_bytes: int = 0
+
+
 class StartTime(NamedTuple):
     """--at, as the comrade that added a task saw it; see countdowns.py."""
 
@@ -129,6 +141,7 @@ class Needs(NamedTuple):
     at_most: int = 0  # runs of its job at a time; 0: any number
     resources: tuple[tuple[str, int], ...] = ()  # counted ones, sorted by name
     start: StartTime | None = None
+    data: LargeData = LargeData()
 
     @property
     def has_workspace(self) -> bool:
@@ -165,7 +178,27 @@ class Needs(NamedTuple):
         if not self.files:
             return self.storage
         sizes = [file.size for file in self.files if file.name not in PROFILE_NAMES]
-        return self.storage + sum(sizes)
+        return self.storage + sum(sizes) + self.data.unlisted_bytes
+
+    def disk_on(self, lasting_id: str, has_view: bool) -> int:
+        """Return `disk` without the inputs that need no room in a view on a node."""
+        data = self.data
+        if not (has_view and any(data)):
+            return self.disk
+        if data.is_large and self.submitter and self.submitter.node == lasting_id:
+            layers = self.workspace.layers if self.workspace else ()
+            copied = {layer.manifest for layer in layers}
+            return self.storage + sum(
+                [f.size for f in self.files if f.digest in copied]
+            )
+        shared = [file.size for file in self.files if file.digest in data.divisible]
+        return self.disk - sum(shared) - data.unlisted_bytes
+
+    @property
+    def reads_in_place(self) -> bool:
+        """Whether the caller has to leave some of its inputs alone."""
+        digests = (file.digest for file in self.files)
+        return bool(self.data.unlisted_bytes) or any(map(is_in_place, digests))
 
     def file(self, name: str) -> File | None:
         """Return the file with this name, if it has one."""
@@ -243,6 +276,12 @@ def _start_time(value: object) -> StartTime:
     return StartTime(
         word(text), real(delay_s), word(writer), real(due), word(node), real(wall)
     )
+
+
+def _large_data(value: object) -> LargeData:
+    is_large, divisible, unlisted_bytes = sequence(value)
+    digests = many(DIGEST, FILES_MAX)(divisible)
+    return LargeData(flag(is_large), digests, NUMBER(unlisted_bytes))
 
 
 def _build(value: object) -> tuple[str, int]:
@@ -339,6 +378,7 @@ NEEDS: dict[str, tuple[str, Parser[object]]] = {  # field of Needs -> JSON name,
     "at_most": ("most", NUMBER),
     "resources": ("units", many(parse_resource, RESOURCES_MAX)),
     "start": ("start", _start_time),
+    "data": ("data", _large_data),
 }
 _NEEDS_IN_ORDER = dict(NEEDS[field] for field in Needs._fields)
 SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submitter

@@ -128,6 +128,7 @@ class Detail(TypedDict, total=False):
     cold: bool  # only in runs of format 4; `waited` says more
     untraced: bool  # its view has served data files that are not in the job's trace
     covered: bool  # the trace of its grant has all that its view has served
+    whole: tuple[str, ...]  # if it read inputs in parts: those of which it read most
     build: str  # a program of which it had another build than the submitter's
     # See Evidence, through which these are read.
     lack: str

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from enum import Enum
 
-from records.record import Detail, Run
+from records.record import Detail, Record, Run
 
 # Why a node offers no views, although it can mount one as its own tasks' last resort.
 NO_LISTENER = "it may not create a seccomp listener"
@@ -45,6 +45,12 @@ class Way(str, Enum):
 def may_write_outside(run: Run) -> bool:
     """Return whether a run's result can have entries outside its directory."""
     return way_of(run.detail) is Way.FULL and not run.is_borrowed
+
+
+def disk_of_run(record: Record, run_key: str, lasting_id: str) -> int:
+    """Return the bytes that a run needs on the disk of its node."""
+    run = record.runs.get(run_key)
+    return record.needs.disk_on(lasting_id, run is not None and "way" in run.detail)
 
 
 def way_of(grant: Detail) -> Way:

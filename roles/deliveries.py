@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Callable, Sequence
 
 from cluster.contents.due_results import Delivery
 from commands.inputs.version_sweeps import VersionSweeps
+from leoronic.inputs.tree import view_root
 from node.config.node_settings import Settings
 from node.contents.delivery_notes import DELIVERED, split_report
 from node.contents.protected import Protected
@@ -80,7 +81,9 @@ class ResultDeliveries:
         self._owner, self._node_id, self._core = owner, node_id, core
         self._journal = journal = Journal(os.path.join(owner.config.home, JOURNAL_NAME))
         parts = owner.loop, owner.streams, owner.files, owner.store.contents
-        site = DeliverySite(journal, protected, KeptVersions(owner.config.home))
+        site = DeliverySite(
+            journal, protected, owner.store.contents, KeptVersions(owner.config.home)
+        )
         self._deliveries = Deliveries(node_id, *parts, site)
         self._sweeps = VersionSweeps(owner.control)
         self.serve = self._deliveries.serve
@@ -196,7 +199,26 @@ class ResultDeliveries:
         holders = [*self._owner.holders(run.worker), self._node_id]
         index = record.needs.file(DIRECTORY_NAME)
         contents = manifest, large, index.digest if index else ""
-        return DeliveryRequest(directory, overwrite, *contents, holders, origin)
+        request = DeliveryRequest(directory, overwrite, *contents, holders, origin)
+        if interim or record.brought or view_root(directory):
+            return request
+        origin = self._with_uses(origin, record, large)
+        return request._replace(origin=origin, is_lasting=True)
+
+    def _with_uses(
+        self, origin: Origin, record: Record, large: Sequence[Content]
+    ) -> Origin:
+        """Add what other tasks need of a task's inputs, and of its large results."""
+        core, digests = self._core(), [content.digest for content in large]
+        users = core.inputs.users
+        inputs = record.needs.files if record.needs.data.is_large else ()
+        is_needed = any(d in users or core.unbounded.uses[d] > 1 for d in digests)
+        return origin._replace(
+            is_large=record.needs.data.is_large,
+            spent=[file.digest for file in inputs if file.digest not in users],
+            is_needed=is_needed
+            or bool(large and record.root in core.chains.ancestors()),
+        )
 
     def _report(self, record: Record, run_key: str, outcome: DeliveryOutcome) -> None:
         status = Delivery[outcome.status.name]

@@ -43,6 +43,7 @@ from node.view import abilities
 from records.ended import Ended
 from roles.gauges import Gauges, measure_processor
 from roles.idle_memory import IdleMemory
+from roles.kept_copies import KeptCopies
 from roles.machine_sharing import Sharing
 from roles.node_files import TaskFiles
 from roles.node_requests import Requests
@@ -66,6 +67,7 @@ class Machine(Generic[CoreT]):
         self.log = LogFile(os.path.join(config.home, "log"))
         self.loop = Loop(self.tick, self.log.write)
         self.store = Store(config.home, self.loop, self._on_store_trouble)
+        self.store.contents.copy_limit = config.copy_limit
         self._fresh = FreshOutputs(self.loop)
         self.is_detached = False  # True once stderr is the log
         self.stop_by: float | None = None  # the deadline, once it is stopping
@@ -98,6 +100,7 @@ class Machine(Generic[CoreT]):
             site=abilities.site(),
             processor=measure_processor(config.cores or cores),
             is_diskless=config.diskless,
+            reserve=self.store.contents.spare_reserve(),
         )
 
     def equip(self, links: dict[str, net.Link]) -> None:
@@ -115,6 +118,7 @@ class Machine(Generic[CoreT]):
         self.sandbox.disks.check_room = self.store.check_room
         self._gauges = Gauges(loop, core, self.sandbox, self.streams, links)
         self._memory = IdleMemory(loop, core.queue, self.task_files.drop_caches)
+        self._copies = KeptCopies(loop, self.streams, self.store, core)
         serve_pieces(self.streams, self.store)
         self.sharing = Sharing(loop, config, core, self.sandbox, self.tell)
         self.streams.handlers[Service.PAUSE] = self.sharing.on_pause
@@ -182,6 +186,7 @@ class Machine(Generic[CoreT]):
             self.loop.end_step()
         self.sharing.apply()
         self._memory.follow()
+        self._copies.follow()
         self._report_if_stuck()
         self.control.flush()
         net.flush(self._links.values())

@@ -95,7 +95,7 @@ class TaskFiles:
         if record.needs.file(DIRECTORY_NAME) is None:
             from node.runs.plain_way import PlainWay
 
-            return PlainWay(self._workspaces(), runs[0])
+            return PlainWay(self._workspaces(), runs[0], witness)
         if way_of(record.runs[key].detail) is Way.PLAIN:
             from node.runs.dummy_way import DummyWay
 

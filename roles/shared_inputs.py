@@ -41,8 +41,8 @@ class SharedInputs:
         path = self._contents / digest
         try:
             os.utime(path)  # The least recently used is evicted first.
-            pieces = pieces_of(str(path))
-            return self._store.keep_many([(pieces, size)], False) == [digest]
+            self._store.keep_as(digest, pieces_of(str(path)), size)
+            return True
         except OSError:
             return False
 

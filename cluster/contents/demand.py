@@ -11,13 +11,14 @@ from collections import Counter
 from typing import Callable, Iterable
 
 from cluster.contents.inheritance import Chains, parents_of
+from records.digests import is_in_place
 from records.needs import File
 from records.record import SMALL_BYTES, UNFINISHED, Record, State
 
 
 def is_large(file: File) -> bool:
     """Return whether an input is copied by plan, and not to all comrades at once."""
-    return file.size > SMALL_BYTES
+    return file.size > SMALL_BYTES or is_in_place(file.digest)
 
 
 class InputDemand:
@@ -30,6 +31,8 @@ class InputDemand:
         self.bulky_listeners: list[Callable[[str], None]] = []
         # Called with a digest that no unfinished task needs any more.
         self.unneeded_listeners: list[Callable[[str], None]] = []
+        # The inputs that a run has read in parts -> whether any has read most of it.
+        self.is_mostly_read: dict[str, bool] = {}
         self._chains = chains
         self._inherited: dict[str, list[File]] = {}  # task -> large results it receives
 
@@ -45,6 +48,11 @@ class InputDemand:
             self._release([*record.needs.files, *self._inherited.pop(record.key, ())])
         if new is State.RUNNING and old is not new:
             self.inherit(record)
+        for digest in record.needs.data.divisible:
+            for run in record.runs.values():
+                if "whole" in run.detail and digest in self.users:
+                    self.is_mostly_read.setdefault(digest, False)
+                    self.is_mostly_read[digest] |= digest in run.detail["whole"]
 
     def inherit(self, record: Record) -> None:
         """Count earlier tasks' results among the inputs of a task that is ready."""
@@ -53,6 +61,9 @@ class InputDemand:
             return
         inheritance = self._chains.inheritance(parents_of(record))
         inherited = list(filter(is_large, inheritance.large_inputs(workspace.named)))
+        # These are probably the delivered results. If not, its worker fetches those.
+        own = {(f.name, f.size) for f in record.needs.files if is_in_place(f.digest)}
+        inherited = [file for file in inherited if (file.name, file.size) not in own]
         before = self._inherited.get(record.key, [])
         if inherited != before:
             self._inherited[record.key] = inherited
@@ -78,5 +89,6 @@ class InputDemand:
             self.users[file.digest] -= 1
             if not self.users[file.digest]:
                 del self.users[file.digest]
+                self.is_mostly_read.pop(file.digest, None)
                 for listener in self.unneeded_listeners:
                     listener(file.digest)

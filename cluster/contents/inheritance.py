@@ -88,6 +88,16 @@ class Inheritance:
                 self._below.setdefault(path, []).append(file)
                 path = path.rpartition("/")[0]
         self._paths = sorted(self._below)
+        self._makers: dict[str, str] = {}
+
+    @property
+    def makers(self) -> dict[str, str]:
+        """The keys of the tasks, by the digests of their results."""
+        if not self._makers:
+            for result in self.results:
+                digests = result.left.digest, *(file.digest for file in result.large)
+                self._makers.update(dict.fromkeys(digests, result.key))
+        return self._makers
 
     def large_inputs(self, named: Iterable[str]) -> list[File]:
         """Return the large contents that an heir is certain to need.

@@ -12,6 +12,7 @@ from cluster.contents.inventory import Inventory
 from cluster.effects import Abandon, Fetch
 from cluster.frames import Holding, Order, Presence
 from cluster.owner import Owner
+from records.digests import is_in_place
 from records.estimates import Estimates
 from records.record import SMALL_BYTES
 
@@ -34,7 +35,8 @@ class Stock:
         self.files.add(digest)
         self._owner.turn_by(self._owner.now)
         holding = self._holding(digest)
-        if size > SMALL_BYTES and holding.presence is not Presence.HERE:
+        is_planned = size > SMALL_BYTES or is_in_place(digest)
+        if is_planned and holding.presence is not Presence.HERE:
             self._report(digest, Presence.HERE, holding.source)
 
     def on_dropped(self, digest: str) -> None:
@@ -42,6 +44,11 @@ class Stock:
         self.files.discard(digest)
         if self._holding(digest).presence is Presence.HERE:
             self._report(digest, Presence.GONE)
+
+    def on_changed(self, digest: str, name: str) -> None:
+        """Learn that the user's file which stood for a content has changed or gone."""
+        self.files.discard(digest)
+        self._report(digest, Presence.GONE, changed=name)
 
     def on_estimated(self, digest: str, estimates: Estimates) -> None:
         """Learn that less than all of a content that is here will have to travel."""
@@ -95,10 +102,11 @@ class Stock:
         presence: Presence,
         source: str = "",
         estimates: Estimates = (),
+        changed: str = "",
     ) -> None:
         self._reports += 1
         if presence is not Presence.COMING:
             self._bases.pop(digest, None)
-        holding = Holding(self._reports, presence, source, estimates)
+        holding = Holding(self._reports, presence, source, estimates, changed)
         self._inventory.note(self._writer, digest, holding, self._owner.now)
         self._owner.turn_by(self._owner.now)

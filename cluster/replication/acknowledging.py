@@ -12,7 +12,7 @@ the same, because such comrades can finish a job while this machine is off.
 from __future__ import annotations
 
 from functools import partial
-from typing import Iterable, Sequence
+from typing import Callable, Iterable, Sequence
 
 from cluster.contents.demand import InputDemand, is_large
 from cluster.contents.inventory import Inventory
@@ -36,6 +36,12 @@ FILES_ONLY_HERE = (
 )
 
 
+NO_ROOM_FOR_FILES = (
+    "the other machines have no room for its input files. "
+    "Keep this machine on until it has finished"
+)
+
+
 class Adding:
     """The progress of an add's large inputs towards a second comrade."""
 
@@ -43,6 +49,7 @@ class Adding:
         self.total_bytes = self.copied_bytes = 0
         self.remaining: dict[str, int] = {}  # digest -> bytes; removed when it is safe
         self.deadline = NEVER  # for the next sign of progress
+        self.task: Record | None = None  # any one of the add
 
     def advance(self, digest: str, size: int, now: float) -> None:
         """Count more bytes of one input as copied."""
@@ -103,6 +110,8 @@ class Safety:
         self._queue, self._replicas, self._members = queue, replicas, members
         self._inputs, self._inventory, self._owner = inputs, inventory, owner
         self._waiting: dict[Adding, Acked] = {}  # with the answer that each will get
+        # Whether no other comrades can take the inputs of a task's job.
+        self.lacks_room: Callable[[Record], bool] = lambda task: False
         self._not_on_disk = Unconfirmed(replicas, owner, in_memory=False)
         self._not_copied = Unconfirmed(replicas, owner, in_memory=True)
         inventory.listeners.append(self._on_holding)
@@ -128,6 +137,7 @@ class Safety:
             if has_copy:
                 self._not_on_disk.digests -= small
             if has_copy and adding is not None:
+                adding.task = next(iter(self._unfinished(keys)), None)
                 self._wait_for_copies(adding, large, answer)
             else:
                 self._owner.emit(answer)
@@ -211,7 +221,10 @@ class Safety:
         for adding, answer in list(self._waiting.items()):
             if self._is_going_to_ghost(adding):
                 adding.deadline = owner.now + PATIENCE_S
-            if not adding.remaining or owner.is_due(adding.deadline):
+            if adding.remaining and adding.task and self.lacks_room(adding.task):
+                del self._waiting[adding]
+                owner.emit(answer._replace(note=NO_ROOM_FOR_FILES))
+            elif not adding.remaining or owner.is_due(adding.deadline):
                 del self._waiting[adding]
                 note = FILES_ONLY_HERE if adding.remaining else answer.note
                 owner.emit(answer._replace(note=note))
@@ -252,6 +265,8 @@ class Safety:
         """
         if record.state not in UNFINISHED:
             return True
+        if record.needs.data.unlisted_bytes:
+            return False
         synced = (box for box in self._replicas.keepers(in_memory) if box.was_equal)
         if all(box.lacks(record.key) for box in synced):
             return False

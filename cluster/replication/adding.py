@@ -75,6 +75,11 @@ class Adder:
         """Return whether this comrade is adding tasks to a job, or is about to."""
         return job in self._growing
 
+    @property
+    def is_adding(self) -> bool:
+        """Whether any tasks are on their way into the queue."""
+        return bool(self._lists)
+
     def is_reserved(self, name: str) -> bool:
         """Return whether a task with this id is in one of the lists."""
         return name in self._reserved

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Callable, Iterable, Iterator
 
 import conditions
 from cluster.contents.demand import InputDemand
-from cluster.contents.inheritance import Chains, parents_of
+from cluster.contents.inheritance import Chains
 from cluster.contents.inventory import Inventory
 from cluster.contents.traces import Traces
 from cluster.frames import Holding, Presence
@@ -84,7 +84,6 @@ class Backlog:
         self.wanted: dict[Condition, set[str]] = {}  # `worker:` conditions
         self._awaited: dict[Condition, set[str]] = {}  # `queue:` conditions
         self.starved: dict[str, set[str]] = {}  # digests that no present node has
-        self.starved_heirs: dict[str, str] = {}  # those that may be results -> one task
         self.searches: dict[Condition, Search] = {}
         self._held: set[str] = set()  # the conditions that hold on some worker
         self._unplaced: deque[Record] = deque()  # to be placed in later turns
@@ -177,12 +176,10 @@ class Backlog:
 
     def _on_unneeded(self, digest: str) -> None:
         self.starved.pop(digest, None)
-        self.starved_heirs.pop(digest, None)
 
     def unstarve(self, digest: str) -> None:
         """Place again the tasks that waited for a content."""
         keys = self.starved.pop(digest, ())
-        self.starved_heirs.pop(digest, None)
         self.place_later(keys)
 
     def share(self, here: set[str], apart: set[str]) -> None:
@@ -251,8 +248,6 @@ class Backlog:
 
     def _starve(self, record: Record, digest: str) -> None:
         self.starved.setdefault(digest, set()).add(record.key)
-        if parents_of(record):
-            self.starved_heirs[digest] = record.key
         self.lines.move(record, None)
 
     def _reopen(self, condition: Condition, only: Iterable[str] | None = None) -> None:

@@ -8,6 +8,7 @@ from cluster.frames import Facts
 from records.compat import NamedTuple
 from records.needs import Needs
 from records.record import Record, Shape
+from records.ways import disk_of_run
 
 
 class Runs(Dict[str, Record]):
@@ -117,6 +118,7 @@ class Worker:
         self.processor, self.is_securing = facts["processor"], facts["securing"]
         self.round_trip_s, self.rates = facts["round_trip"], facts["rates"]
         self.is_diskless = facts["diskless"]
+        self.reserve = facts["reserve"]
         # The rules in OPEN, which are asked too often to be looked up each time.
         self.is_open = not (self.draining or self.paused or self.stuck)
         self.fresh.clear()
@@ -125,10 +127,10 @@ class Worker:
         """Return what the runs on its machine leave free."""
         cores, memory, disk = self.cores, self.memory, self.free_disk
         for worker in self.machine:
-            for record in worker.runs.values():
+            for run_key, record in worker.runs.items():
                 cores -= record.needs.cores
                 memory -= self.reserved(record)
-                disk -= record.needs.disk
+                disk -= disk_of_run(record, run_key, worker.lasting_id)
         if self.free_memory is not None:
             fresh = sum([self.reserved(self.runs[run_key]) for run_key in self.fresh])
             memory = min(memory, self.free_memory - fresh)

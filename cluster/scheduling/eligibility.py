@@ -32,8 +32,9 @@ from cluster.scheduling.pairing import Pairing, Rule
 from cluster.scheduling.verdicts import ELSEWHERE, full_view_on
 from cluster.scheduling.way_choice import NO_VIEWS
 from conditions import CLAIRVOYANT, SELECTING
+from records.digests import is_in_place
 from records.ended import CauseKind, classify, was_returned
-from records.needs import File, Needs
+from records.needs import Needs
 from records.record import Checking, Record
 from records.submitter import MINE, shown_requirement
 from records.units import format_duration, format_size
@@ -47,7 +48,7 @@ LEASE_TOO_SHORT = "it may take longer than this borrowed node stays"
 # The fields of Needs that no rule reads as they are, or that differ within a job.
 _NOT_ASKED = (
     "conditions files keep_names retries results workspace own_failure submitter typed"
-    " race start"
+    " race start data"
 )
 _asked = attrgetter(
     *(field for field in Needs._fields if field not in _NOT_ASKED.split()),
@@ -172,13 +173,22 @@ def _is_longer_than_lease(pairing: Pairing) -> bool:
     return (expected or 0.0) > pairing.worker.lease
 
 
-def _large_inputs(pairing: Pairing) -> Sequence[File]:
-    return pairing.board.inputs.bulky.get(pairing.record.key, ())
+def disk_needed(pairing: Pairing) -> int:
+    """Return the room for a task, and for its files in place that are yet to come."""
+    if not pairing.needs.data.is_large or pairing.is_at_home:
+        return pairing.disk
+    copies, writer = pairing.board.inventory.copies, pairing.worker.writer
+    absent = (f for f in pairing.whole_inputs if writer not in copies(f.digest))
+    return pairing.disk + sum([f.size for f in absent if is_in_place(f.digest)])
+
+
+def _lacks_unlisted(pairing: Pairing) -> bool:
+    return bool(pairing.worker.lease) or not pairing.board.caller_of(pairing.record)
 
 
 def _absent_inputs(pairing: Pairing) -> str:
     incoming, writer = pairing.board.inventory.incoming, pairing.worker.writer
-    if any((writer, file.digest) in incoming for file in _large_inputs(pairing)):
+    if any((writer, file.digest) in incoming for file in pairing.whole_inputs):
         return "its input files are on their way there"
     return "its input files are not there yet"
 
@@ -281,8 +291,8 @@ SIZE = {  # by attribute of Needs
         for_borrow="needing more memory than -m",
     ),
     "disk": Rule(
-        lambda p: p.needs.disk > p.worker.free_disk,
-        lambda p: _short_of("disk", p.needs.disk, p.worker.free_disk, "free"),
+        lambda p: disk_needed(p) > p.worker.free_disk,
+        lambda p: _short_of("disk", disk_needed(p), p.worker.free_disk, "free"),
         covers_line=_has_no_files,
     ),
 }
@@ -344,6 +354,12 @@ SOFTWARE = (
         _waits_for_caller,
         lambda p: f"it needs a file that only {p.record.adder} has",
         covers_line=_is_way_settled,
+    ),
+    Rule(
+        lambda p: p.needs.data.unlisted_bytes and _lacks_unlisted(p),
+        lambda p: f"its inputs are too many to be sent ahead from {p.record.adder}",
+        covers_line=_never,
+        for_borrow="with too many files that are read in place",
     ),
     UNSEEN_FILES,
     OTHER_PROGRAMS,
@@ -429,8 +445,8 @@ SPACE = (
         lambda p: _short_of_learned(p, p.worker.free().memory, "free"),
     ),
     Rule(
-        lambda p: p.needs.disk and p.needs.disk > p.worker.free().disk,
-        lambda p: _short_of("disk", p.needs.disk, p.worker.free().disk, "free"),
+        lambda p: p.disk and p.disk > p.worker.free().disk,
+        lambda p: _short_of("disk", p.disk, p.worker.free().disk, "free"),
         covers_line=_has_no_files,
     ),
 )
@@ -450,7 +466,7 @@ FAVOUR = (
 )
 
 INPUTS = Rule(
-    lambda p: not p.board.inventory.has_all(p.worker.writer, _large_inputs(p)),
+    lambda p: not p.board.inventory.has_all(p.worker.writer, p.whole_inputs),
     _absent_inputs,
     covers_line=_never,
 )

@@ -95,6 +95,7 @@ class EndTimes:
                 self._courses[job] = Course(self._board.speeds.earlier(record))
             course = self._courses[job]
             course.unfinished += (new in UNFINISHED) - (old in UNFINISHED)
+            course.most_unfinished = max(course.most_unfinished, course.unfinished)
             if old is None:
                 course.scouts.add(record)
             if not course.unfinished:
@@ -352,16 +353,25 @@ class EndTimes:
         course = outlook.course
         age_s = now - course.began_at
         if not course.is_long and age_s > 0 and now > course.judged_at + JUDGING_S:
-            pairings = (
-                Pairing(self._board, w, record, now)
-                for w in self._board.workers.values()
-            )
-            able = (p.worker for p in pairings if p.passes((*OPEN, *FIT)))
-            rate = sum([w.cores / outlook.task_s(w) for w in able]) or NEVER
-            left_s = course.unfinished * record.needs.cores / rate
+            left_s = self._left_s(outlook, record, now)
             trust = min(age_s / SETTLING_S, 1.0)
             course.is_long, course.judged_at = age_s + trust * left_s > LONG_S, now
         return course.is_long
+
+    def _left_s(self, outlook: Outlook, record: Record, now: float) -> float:
+        board = self._board
+        pairings = (Pairing(board, w, record, now) for w in board.workers.values())
+        able = (p.worker for p in pairings if p.passes((*OPEN, *FIT)))
+        rate = sum([w.cores / outlook.task_s(w) for w in able]) or NEVER
+        return outlook.course.unfinished * record.needs.cores / rate
+
+    def outlasts_sending(self, record: Record, size: int, now: float) -> bool:
+        """Return whether so many bytes could leave the caller before a job ends."""
+        outlook = self._with_caller(record, now)
+        if outlook is None:
+            return True
+        bytes_s = max(outlook.caller.rates.values(), default=journeys.USUAL_BYTES_S)
+        return size < bytes_s * self._left_s(outlook, record, now)
 
     def scouts_for(self, worker: Worker, first: Record, now: float) -> list[Record]:
         """Return the tasks that a worker should run before the first of their line."""

@@ -19,6 +19,7 @@ from records.ways import Way
 USUAL_BYTES_S = 11.5e6  # 100 Mbit/s, for a link that has not been timed
 TRIP_S_MIN = 0.002  # through two busy nodes
 BYTE_S = 15e-9  # of processor time at each end, for a byte that travels
+UNCACHED = 1.5  # times as much at the caller, for large data that comes from its disk
 PACKING_S = 1.2  # at the caller, to find, compress and send unknown programs
 PACKED_BYTE_S = 5e-8  # at a worker, to expand a byte of programs and show it to a task
 
@@ -72,6 +73,14 @@ def input_bytes(pairing: Pairing, files: Sequence[File]) -> int:
     inventory, writer = pairing.board.inventory, pairing.worker.writer
     absent = (file for file in files if not inventory.has(writer, file.digest))
     return sum([inventory.travel(file, writer).size for file in absent])
+
+
+def divided_bytes(pairing: Pairing) -> int:
+    """Return the same for the inputs of which a task would read only its share."""
+    if not pairing.needs.data.divisible:
+        return 0
+    files = set(pairing.board.inputs.bulky.get(pairing.record.key, ()))
+    return input_bytes(pairing, list(files.difference(pairing.whole_inputs)))
 
 
 def transfer(size: float) -> Cost:

@@ -37,6 +37,7 @@ class Course:
     def __init__(self, earlier: list[JobSpeeds]) -> None:
         self.earlier = earlier  # the jobs of its line
         self.unfinished = 0
+        self.most_unfinished = 1
         self.began_at = NEVER  # with its first grant
         self.runs: dict[str, LiveRun] = {}  # by key
         self.warm_since: dict[str, float] = {}  # writer -> the end of its first run
@@ -114,8 +115,9 @@ class Outlook:
         worker, course = pairing.worker, self.course
         if journeys.is_beside(worker, self.caller):
             return 0.0
-        inputs = pairing.board.inputs.bulky.get(pairing.record.key, ())
-        size = journeys.input_bytes(pairing, inputs) + self._result_bytes
+        size = journeys.input_bytes(pairing, pairing.whole_inputs) + self._result_bytes
+        if not course.waits_s.get(worker.writer):  # That would include these.
+            size += journeys.divided_bytes(pairing) // course.most_unfinished
         costs = [journeys.GRANT, journeys.transfer(size)]
         if not self.is_warm(worker):
             costs += journeys.cold_start(pairing, self.has_run_line(worker))
@@ -134,15 +136,23 @@ class Outlook:
         return packing_s * self.pace(worker) / sharers
 
     def is_cheaper_at_home(self, pairing: Pairing) -> bool:
-        """Return whether the caller would work longer to send a task than to run it."""
-        if not self.is_measured or journeys.is_beside(pairing.worker, self.caller):
+        """Return whether the caller would work longer to send a task than to run it.
+
+        Sending large data in vain is costly, so until a task of such a job has ended,
+        it counts as no longer than the first has run so far.
+        """
+        is_judged = self.is_measured or pairing.needs.data.is_large
+        if not is_judged or journeys.is_beside(pairing.worker, self.caller):
             return False
         inputs = pairing.board.inputs
-        files = inputs.bulky.get(pairing.record.key, ())
-        size = self._result_bytes + sum(
+        files = pairing.whole_inputs
+        size = journeys.divided_bytes(pairing) / self.course.most_unfinished
+        size += self._result_bytes + sum(
             [journeys.input_bytes(pairing, [f]) / inputs.users[f.digest] for f in files]
         )
         toll_s = size * journeys.BYTE_S * self._speeds.processor_pace(self.caller.name)
+        if pairing.needs.data.is_large:
+            toll_s *= journeys.UNCACHED
         runs = (key for key in self.caller.runs if key in self.course.runs)
         left_s = min((self.left_s(self.caller, key) for key in runs), default=0.0)
         return toll_s > max(self.task_s(self.caller), left_s)

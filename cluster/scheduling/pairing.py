@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Callable, Iterable, Iterator
+from typing import Callable, Iterable, Iterator, Sequence
 
 from cluster.contents.demand import InputDemand
 from cluster.contents.inventory import Inventory
@@ -15,7 +15,11 @@ from cluster.scheduling.speeds import Speeds
 from cluster.scheduling.verdicts import Verdicts
 from cluster.scheduling.way_choice import NO_VIEWS, choose_way
 from records.compat import NamedTuple, Protocol
+from records.needs import File
 from records.record import Content, Record
+from records.ways import Way
+
+DISK_MARGIN_BYTES = 16 << 20  # A node's store leaves nearly as much to its database.
 
 
 class Board(Protocol):
@@ -99,6 +103,31 @@ class Pairing:
         """Whether the worker is the task's last resort: the node that added it."""
         submitter = self.needs.submitter
         return submitter is not None and submitter.node == self.worker.lasting_id
+
+    @property
+    def disk(self) -> int:
+        """The bytes that must be free on the worker, once it has the inputs."""
+        has_view = self.choice.way is not Way.PLAIN
+        return self.needs.disk_on(self.worker.lasting_id, has_view)
+
+    @property
+    def whole_inputs(self) -> Sequence[File]:
+        """The large inputs that the worker must have. It reads any others in parts."""
+        files = self.board.inputs.bulky.get(self.record.key, ())
+        if not self.needs.data.divisible or self.choice.way is Way.PLAIN:
+            return files
+        if self.is_at_home or self.board.caller_of(self.record) is None:
+            return files
+        return [file for file in files if not self._is_read_in_parts(file)]
+
+    def _is_read_in_parts(self, file: File) -> bool:
+        data, board, worker = self.needs.data, self.board, self.worker
+        if file.digest not in data.divisible:
+            return False
+        if data.is_large and not board.inputs.is_mostly_read.get(file.digest):
+            return True
+        is_copied = worker.writer in board.inventory.copies(file.digest)
+        return not is_copied and 2 * file.size + DISK_MARGIN_BYTES > worker.free_disk
 
     def first_against(self, rules: Iterable[Rule]) -> Rule | None:
         """Return the first of some rules that forbids it."""

@@ -11,9 +11,10 @@ so the leader orders each copy, in this order of urgency:
    single comrade can finish the queue.
 
 In a short job, 2 and 3 wait while the caller computes, unless an add waits for them.
+In a large job, they are made only if the rest of the job fits (spare_room.py).
 
 Inputs of finished tasks are not copied. When a holder is lost, its contents count as
-missing, and are copied again. A lost result that a task waits for is made again.
+missing, and are copied again. lost_inputs.py deals with those that no node has.
 
 The plan is derived from the queue and the inventory, so a new leader simply continues.
 """
@@ -25,23 +26,22 @@ from enum import Enum
 from functools import partial
 from typing import Callable
 
-from cluster.contents.demand import is_large
-from cluster.contents.inheritance import parents_of
 from cluster.frames import Holding, Order, Presence
 from cluster.owner import NEVER, Owner
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copy_orders import PAUSE_S, CopyOrders, Urgency
+from cluster.scheduling.lost_inputs import LostInputs
 from cluster.scheduling.prefetch import BUSY_MAX, Round
 from cluster.scheduling.scheduler import Scheduler
 from records.needs import File
-from records.record import Phase, Record, State
+from records.record import Record, State
 
 ROUND_S = 0.01  # the least time between two rounds ...
 TASK_S = 0.0003  # ... plus this for each task examined, to leave the loop time for more
 CALM_S = 0.3  # ... plus this while no worker needs more than the last round gave it
 BATCH = 100  # tasks examined in one round, for second copies and for each spreading
+STARVED_PER_TASK = 10  # A look at so many lost contents costs as much as one at a task.
 COPIES = 2  # of each input, on comrades (D10)
-LOST_S = 20.0  # a result that no node has for this long is made again
 
 
 class CopyOutcome(Enum):
@@ -66,7 +66,7 @@ class Placement:
         self._unsafe: deque[str] = deque()  # tasks that may lack a second copy
         self._unspread: dict[str, deque[str]] = {}  # the tasks a comrade may lack
         self._kept: Counter[str] = Counter()  # a comrade -> second copies given to it
-        self._lost_since: dict[str, float] = {}  # by digest
+        self._lost = LostInputs(scheduler)
         self._yielding: dict[str, bool] = {}  # by job, during one round
         self._met: object = None  # the demand, if the last round left nothing to order
         self._versions: tuple[int, ...] = ()  # of what the last round was based on
@@ -109,9 +109,10 @@ class Placement:
                 self._work_through(todo, partial(self._spread, self._comrades[writer]))
         is_met = not feeding.lacks_links and all(self._yielding.values())
         self._met = demand if is_met else None
-        self._remake_lost_results()
+        self._lost.review(owner.now)
+        examined += len(scheduler.starved) // STARVED_PER_TASK
         self._not_before = owner.now + ROUND_S + TASK_S * examined
-        has_work = self._unsafe or any(self._unspread.values()) or self._lost_since
+        has_work = self._unsafe or any(self._unspread.values()) or self._lost.since
         if has_work or transfers.under_way or scheduler.ready:  # A setback may expire.
             owner.turn_by(self._again_at)
 
@@ -131,7 +132,8 @@ class Placement:
     def reset(self) -> None:
         """Drop the to-do lists: there is nothing to place, or another node leads."""
         if self._comrades:
-            self._comrades, self._unspread, self._lost_since = {}, {}, {}
+            self._comrades, self._unspread = {}, {}
+            self._lost.since.clear()
             self._unsafe.clear()
             self._kept.clear()
             self._versions = ()
@@ -187,9 +189,27 @@ class Placement:
         scheduler, job = self._scheduler, record.label or record.key
         if job not in self._yielding:
             is_awaited = any(worker.is_securing for worker in self._comrades.values())
-            is_due = is_awaited or scheduler.needs_safety(record, self._owner.now)
-            self._yielding[job] = not is_due
+            is_due = is_awaited or self._needs_safety(record)
+            has_room = scheduler.room.allows_second_copy(record, self._owner.now)
+            self._yielding[job] = not (is_due and has_room)
         return self._yielding[job]
+
+    def _needs_safety(self, record: Record) -> bool:
+        """Copies of large data are pointless if the job ends before they are complete.
+
+        A file that is read in parts travels whole only for a long job. That waits for
+        the end of the first run, whose parts may add up to a copy.
+        """
+        scheduler, data, now = self._scheduler, record.needs.data, self._owner.now
+        if data.is_large:
+            size = scheduler.room.of(record, now).uncopied_bytes
+            if not scheduler.end_times.outlasts_sending(record, size, now):
+                return False
+        if not (data.is_large and data.divisible):
+            return scheduler.needs_safety(record, now)
+        is_tried = data.divisible[0] in self._inputs.is_mostly_read
+        is_copied = len(self._inventory.holders(data.divisible[0])) > 1
+        return (is_tried or is_copied) and scheduler.end_times.is_long(record, now)
 
     # --- second copies, and spreading -------------------------------------------------
 
@@ -275,6 +295,9 @@ class Placement:
         missing = [file for file in files if worker.writer not in keepers(file.digest)]
         if not missing:
             return CopyOutcome.MOVING
+        record, room = self._scheduler.queue.records.live[key], self._scheduler.room
+        if not room.allows_spreading(record, worker.writer, self._owner.now):
+            return CopyOutcome.BLOCKED
         if worker.paused or not self._may_send(missing, worker, Urgency.SPREAD):
             return CopyOutcome.BLOCKED
         return self._send(missing, worker, Urgency.SPREAD)
@@ -289,31 +312,3 @@ class Placement:
     def _send(self, files: list[File], worker: Worker, urgency: Urgency) -> CopyOutcome:
         started = [self.transfers.start(file, worker, urgency) for file in files]
         return CopyOutcome.MOVING if any(started) else CopyOutcome.BUSY
-
-    # --- results that are lost --------------------------------------------------------
-
-    def _remake_lost_results(self) -> None:
-        scheduler, now = self._scheduler, self._owner.now
-        lost = scheduler.starved_heirs
-        self._lost_since = {
-            digest: self._lost_since.get(digest, now) for digest in lost
-        }
-        for digest, since in list(self._lost_since.items()):
-            if now - since >= LOST_S and digest in lost:
-                self._lost_since[digest] = now
-                self._remake(digest, lost[digest])
-
-    def _remake(self, digest: str, heir_key: str) -> None:
-        """Run the task again that produced a content, if its own inputs still exist."""
-        scheduler, records = self._scheduler, self._scheduler.queue.records
-        heir = records.live.get(heir_key)
-        if heir is None:
-            scheduler.unstarve(digest)  # Any other heir will be noted in its place.
-            return
-        for result in scheduler.chains.inheritance(parents_of(heir)).results:
-            if digest in (result.left.digest, *(file.digest for file in result.large)):
-                inputs = filter(is_large, records[result.key].needs.files)
-                if all(scheduler.is_available(file.digest) for file in inputs):
-                    scheduler.queue.advance(result.key, result.run_key, Phase.UNDONE)
-                    scheduler.unstarve(digest)
-                return

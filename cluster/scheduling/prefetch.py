@@ -15,7 +15,7 @@ idle now, and one for the tasks that will follow on each worker. In each pass:
 from __future__ import annotations
 
 from itertools import islice
-from typing import Iterator
+from typing import Iterator, Sequence
 
 from cluster.scheduling.backlog import SCAN
 from cluster.scheduling.capacity import Worker
@@ -204,6 +204,9 @@ class Round:
             return False
         task = self._examine(record)
         complete = [w for w, size in task.held.items() if size == task.size]
+        if task.record.needs.data.divisible:
+            workers = map(self._workers.__getitem__, self._appetite)
+            complete = [w.writer for w in workers if not self._missing(task, w)]
         hungry = [writer for writer in complete if writer in self._appetite]
         hungry.sort(key=lambda w: (self._is_origin(w, task), -self._appetite[w]))
         for writer in hungry:
@@ -219,10 +222,13 @@ class Round:
         )
 
     def _missing(self, task: Candidate, worker: Worker) -> list[File]:
+        files: Sequence[File] = task.files
+        if task.record.needs.data.divisible:
+            files = Pairing(
+                self._scheduler, worker, task.record, self._now
+            ).whole_inputs
         keepers = self._transfers.keepers
-        return [
-            file for file in task.files if worker.writer not in keepers(file.digest)
-        ]
+        return [file for file in files if worker.writer not in keepers(file.digest)]
 
     def _takers(self, task: Candidate) -> list[Worker]:
         """Return the workers that lack the least of a task, the hungriest first."""

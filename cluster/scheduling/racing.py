@@ -173,7 +173,8 @@ class Races:
         )
 
     def _fetch_inputs(self, record: Record, worker: Worker) -> None:
-        for file in self._scheduler.inputs.bulky[record.key]:
+        pairing = Pairing(self._scheduler, worker, record, self._owner.now)
+        for file in pairing.whole_inputs:
             if worker.writer not in self._transfers.keepers(file.digest):
                 self._transfers.start(file, worker, Urgency.FEED)
 

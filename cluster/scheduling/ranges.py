@@ -105,14 +105,15 @@ def followers(head: Pairing, candidates: Iterable[Record], count: int) -> list[R
     """Return up to `count` of some tasks of a line, to run behind one of that line."""
     board, worker, first = head.board, head.worker, head.record
     found: list[Record] = []
-    disk = worker.free().disk - first.needs.disk
+    disk = worker.free().disk - head.disk
     for record in candidates:
         if record is first or record.label != first.label:
             continue
-        disk -= record.needs.disk
+        pairing = Pairing(board, worker, record, head.now)
+        disk -= pairing.disk
         if len(found) == count or disk < 0 or not may_join(record):
             break
-        if not Pairing(board, worker, record, head.now).passes(_FOR_A_FOLLOWER):
+        if not pairing.passes(_FOR_A_FOLLOWER):
             break
         found.append(record)
     return found

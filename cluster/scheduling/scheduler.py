@@ -49,6 +49,7 @@ from cluster.scheduling.eligibility import (
 from cluster.scheduling.end_times import EndTimes, is_warm_worker
 from cluster.scheduling.lines import Party, TaskLine, job_for_turns
 from cluster.scheduling.pairing import Pairing
+from cluster.scheduling.spare_room import SpareRoom
 from cluster.scheduling.speeds import Speeds
 from records.ended import CauseKind, was_returned
 from records.keys import run_order
@@ -83,6 +84,7 @@ class Scheduler(Backlog):
         super().__init__(queue, search, inventory)
         self.runs: dict[str, Runs] = {}  # by writer, even of absent workers
         self.speeds = Speeds()
+        self.room = SpareRoom(self)
         self.end_times = EndTimes(self)
         self.passed: dict[str, float] = {}  # task -> since when others pass it
         self.last_pilot: Worker | None = None  # the next one will have its software
@@ -323,7 +325,11 @@ class Scheduler(Backlog):
         has_any, first_turn = False, self.lines.turn_of(line.first)
         for record in islice(line.upcoming(), SCAN):
             files = self.inputs.bulky[record.key]
-            if not inventory.has_all(worker.writer, files):
+            if record.needs.data.divisible:
+                has_any = True  # The answer also depends on the worker's free space.
+                if INPUTS.forbids(Pairing(self, worker, record, now)):
+                    continue
+            elif not inventory.has_all(worker.writer, files):
                 continue
             has_any, turn = True, self.lines.turn_of(record)
             copies = min(len(inventory.copies(file.digest)) for file in files)

@@ -95,6 +95,8 @@ def verdict_on(
     end: Ended, submitter: Submitter | None, offer: Offer, grant: Detail
 ) -> Ruling:
     """Return the verdict on a run."""
+    if submitter is None and end.void:
+        return Ruling(cause=end.void.what)
     if submitter is None or not (end.exit or end.void):
         return Ruling()
     machine, way = offer["lasting_id"], way_of(grant)

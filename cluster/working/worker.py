@@ -42,6 +42,7 @@ from records.keys import run_order
 from records.needs import File
 from records.record import LIVING, UNFINISHED, Detail, Phase, Record, State
 from records.submitter import VARIABLES_NAME
+from records.ways import Way, way_of
 from taskqueue import Queue
 
 KILL_GRACE_S = 5.0  # between TERM and KILL (D13)
@@ -91,6 +92,7 @@ class Identity(NamedTuple):
     resources: Mapping[str, int] = {}
     processor: Processor = Processor()
     is_diskless: bool = False
+    reserve: int = 0  # see Offer
 
 
 class RunKeeper:
@@ -220,6 +222,8 @@ class RunKeeper:
             why = self.hindrance or self.offer["stuck"] or self.offer["paused"]
             why = why or unwanted(record, run_key)
         lacked = [file for file in record.needs.files if file.digest not in self.files]
+        if lacked and way_of(record.runs[run_key].detail) is not Way.PLAIN:
+            lacked = [f for f in lacked if f.digest not in record.needs.data.divisible]
         if self.offer["lease"]:  # A borrowed node does not get the caller's variables.
             lacked = [file for file in lacked if file.name != VARIABLES_NAME]
         if lacked and not why and self._await_files(lacked):
@@ -399,6 +403,7 @@ def _first_offer(me: Identity, tags: list[str]) -> Offer:
         memory=me.memory,
         free_memory=None,
         free_disk=0,
+        reserve=me.reserve,
         holds=[],
         meets={},
         tags=_with_architecture(tags, me.architecture),

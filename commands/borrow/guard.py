@@ -29,6 +29,7 @@ from node.transfer.blocks import NO_BASE, BlockReader
 from records.compat import NamedTuple
 from records.encoding import decode, text_of
 from records.lease import BORROWED, JOB_TAG, session_of
+from records.record import SMALL_BYTES
 from records.submitter import VARIABLES_NAME
 
 RECORDS_MAX = 5000  # remembered for each pilot; a ghost keeps fewer
@@ -74,6 +75,7 @@ class Guard:
         self._listings: dict[int, tuple[Pattern[bytes], bytes]] = {}
         self._readers: dict[int, BlockReader] = {}  # for those that travel as blocks
         self._manifests: set[str] = set()
+        self._produced: set[str] = set()  # the large contents that it has reported
 
     def from_home(self, kind: str, fields: Fields) -> Verdict:
         """Judge a frame from the comrade, and learn from it what the pilot may do."""
@@ -111,6 +113,10 @@ class Guard:
             is_allowed = self._may_open(fields["n"], fields["verb"], fields["args"])
             if fields["verb"] == Service.CHAIN:  # Its rights come from the full answer.
                 fields = {**fields, "args": {**fields["args"], "known": []}}
+            elif fields["verb"] == Service.SURPLUS:  # It learns nothing of other tasks.
+                asked = set(fields["args"]["digests"])
+                known = asked & self._readable | asked & self._produced
+                fields = {**fields, "args": {"digests": sorted(known)}}
             return Verdict(fields) if is_allowed else _refuse(fields, NOT_ALLOWED)
         if kind in ("DATA", "END"):  # It sends data only in answer to a request.
             return Verdict(fields if fields["n"] < 0 or not fields["body"] else None)
@@ -161,6 +167,7 @@ class Guard:
         for key, run in claimed.runs.items():
             if key in runs and runs[key].worker == run.worker == self._writer:
                 runs[key] = run._replace(detail={**run.detail, "borrowed": True})
+                self._produced.update(d for n, d in run.outputs if n > SMALL_BYTES)
         record.runs = runs
         return text_of(record)
 

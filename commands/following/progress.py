@@ -120,6 +120,8 @@ class Progress:
         leave = self._departure.decide(unfinished)
         if leave is Leave.ALONE:
             return ""
+        if leave is Leave.NO_ROOM:
+            return f"{MUST_STAY}; others have no room"
         if leave is Leave.NO or call.bookmark.is_tied:
             return MUST_STAY
         if leave is Leave.NOT_YET:

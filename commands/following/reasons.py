@@ -26,6 +26,7 @@ from cluster.scheduling.eligibility import (
     SOFTWARE,
     TIMING,
     UNSEEN_FILES,
+    disk_needed,
 )
 from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.verdicts import ELSEWHERE
@@ -33,7 +34,7 @@ from commands.following import fetches, lookup
 from commands.following.lookup import title
 from commands.machines.nodes import node_state
 from commands.port.call import Call
-from commands.port.wording import counted, listed
+from commands.port.wording import amount, counted, listed
 from conditions import Condition, ConditionKind
 from records.compat import NamedTuple
 from records.ended import CauseKind, classify
@@ -420,7 +421,11 @@ def _oversized_for(
     pairings = [_pairing(core, worker, record) for worker in workers]
     for resource, rule in SIZE.items():
         is_measured = resource != "disk" or any(w.free_disk for w in workers)
-        if is_measured and all(map(rule.forbids, pairings)):
+        if not (is_measured and all(map(rule.forbids, pairings))):
+            continue
+        if resource == "disk" and record.needs.data.is_large:
+            yield Requirement(resource, False, _shortage(pairings))
+        else:
             needed = getattr(record.needs, resource)
             shown = str(needed) if resource == "cores" else format_size(needed)
             yield Requirement(resource, False, f"no node has {shown}")
@@ -429,6 +434,18 @@ def _oversized_for(
         yield Requirement(
             "--needs", False, f"no node has {shown} in LEORONIC_RESOURCES"
         )
+
+
+def _shortage(pairings: list[Pairing]) -> str:
+    """Name the disk that comes closest to holding a task's files."""
+    size, name = min(
+        (disk_needed(each) - each.worker.free_disk, each.worker.name)
+        for each in pairings
+    )
+    return (
+        f"the working directory of {name} lacks {amount(size)} for the task's files. "
+        "Free that much, or start that node in a folder on a larger disk"
+    )
 
 
 def _pairing(core: Core, worker: Worker, record: Record) -> Pairing:

@@ -13,6 +13,7 @@ import os
 import re
 import time
 from contextlib import suppress
+from functools import partial
 from itertools import chain, islice
 from typing import Iterable, Iterator, Mapping, Sequence
 
@@ -22,6 +23,7 @@ from commands.bash.mentions import Extent, Mention, Mentions, find_mentions
 from commands.bash.placeholders import Fields, Template
 from commands.bash.scanner import MARKER
 from commands.inputs import local_ties, unkept_status
+from commands.inputs.copy_plan import CallFiles, Copying, CopyPlan, plan_copies
 from commands.inputs.directory_listing import with_index
 from commands.inputs.outside_paths import OutsidePaths
 from commands.inputs.outside_versions import (
@@ -43,8 +45,7 @@ from leoronic.inputs.privacy import (
     credentials_around,
     is_private_umask,
 )
-from leoronic.inputs.tree import Outside, Tree
-from node.contents.manifest import Reach
+from leoronic.inputs.tree import Outside, Tree, view_root
 from node.software.job_setting import OF_ONE_MACHINE
 from node.software.probing import ENVIRONMENT_MARKS
 from node.view.indexing import VIEWLESS_ENTRIES_MAX, Claims
@@ -84,6 +85,7 @@ class InputRequest(NamedTuple):
     umask: int | None = None  # the caller's, if it is known
     can_mount: bool = True  # whether the caller's own machine has views
     mirrors: bool = False  # --mirror
+    copying: Copying = Copying.ALWAYS
 
     def known_variables(self) -> dict[str, str]:
         """Return the variables with which the command's words are expanded."""
@@ -125,6 +127,7 @@ class ChosenInputs(NamedTuple):
     chosen_at: float  # by the wall clock of the caller's machine
     outside: Sequence[str]  # directories outside that the command may write to
     spellings: SpelledPaths = SpelledPaths()  # if the request asked for versions
+    copies: CopyPlan = CopyPlan()  # without the paths that are in place
 
 
 def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
@@ -156,20 +159,17 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
     batches: Iterator[list[Inputs]] = iter(())
     if request.is_dry_run:
         paths = set(shared.paths).union(*(part.paths for part in parts))
-        size = sum(tree.locate("./" + path).size for path in paths)
+        sizes = {path: tree.locate("./" + path).size for path in paths}
+        size, copies = sum(sizes.values()), plan.copies(site, sizes)
         inputs, versions = [Inputs((), (), "")] * len(parts), {}
     else:
-        snapshot = Snapshot(
-            site.contents, tree.top, tree.followed, plan.small_files, plan.reach
-        )
         own = [part.paths for part in parts]
+        snapshot, copies = plan.snapshot(site, [shared.paths, *own])
         batches = snapshot.take_in_batches(shared.paths, own, request.may_split)
         inputs = next(batches)
         skipped = [Omission(path, Reason.CHANGING, False) for path in snapshot.skipped]
         shared = shared._replace(omitted=[*shared.omitted, *skipped])
         size, versions = snapshot.size, snapshot.versions
-    small_files = [path for path in plan.small_files if os.path.isfile(tree.full(path))]
-    versions = versions if request.wants_versions else {}
     yield from surveys
     yield ChosenInputs(
         tree.roots,
@@ -178,12 +178,13 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
         inputs,
         plan.indexes,
         size,
-        small_files,
-        versions,
+        [path for path in plan.small_files if os.path.isfile(tree.full(path))],
+        versions if request.wants_versions else {},
         {**code.variables, **plan.read_by_others},
         chosen_at,
         plan.outside,
         plan.spellings if request.wants_versions else SpelledPaths(),
+        copies._replace(in_place=()),
     )
     yield from batches
 
@@ -272,6 +273,7 @@ def parse_reply(fields: Json) -> ChosenInputs:
     """Read ChosenInputs from their JSON form."""
     reply = ChosenInputs(*fields)
     reply = reply._replace(spellings=SpelledPaths(*reply.spellings))
+    reply = reply._replace(copies=CopyPlan(*reply.copies))
     shared, parts = _parse_part(reply.shared), list(map(_parse_part, reply.parts))
     return reply._replace(shared=shared, parts=parts, inputs=parse_inputs(reply.inputs))
 
@@ -282,9 +284,9 @@ def parse_inputs(fields: Json) -> list[Inputs]:
         Inputs(
             tuple(File(*file) for file in files),
             tuple(Layer(manifest, tuple(only)) for manifest, only in layers),
-            fingerprint,
+            *rest,
         )
-        for files, layers, fingerprint in fields
+        for files, layers, *rest in fields
     ]
 
 
@@ -419,9 +421,38 @@ class _Plan:
         runs_code = self._shared.runs_code or has_other_code
         return (runs_code or self._computes_names) and not has_all
 
-    def reach(self, path: str) -> Reach:
-        """Return whether the command would follow the links that lead to a path."""
-        return self._selector.reach(path, self._shared.runs_code)
+    def copies(self, site: WorkSite, sizes: Mapping[str, int]) -> CopyPlan:
+        """Decide which of the chosen files, with these sizes, are copied."""
+        request, top = self._request, self._tree.top
+        shared = set(self._shared.paths)
+        common: set[str] = set()
+        if len(request.rows) > 1:
+            first, *others = (part.paths for part in self.parts)
+            common = shared.union(set(first).intersection(*others))
+        is_forced = self._selector.is_forced
+        files = CallFiles(top, sizes, shared, common, self.small_files, is_forced)
+        # The files in another task's view end with that task.
+        copying = Copying.ALWAYS if view_root(top) else Copying(request.copying)
+        return plan_copies(site.contents, files, copying)
+
+    def snapshot(
+        self, site: WorkSite, lists: Sequence[Sequence[str]]
+    ) -> tuple[Snapshot, CopyPlan]:
+        """Return what is to store some lists of chosen paths, and what it will copy."""
+        tree, runs_code = self._tree, self._shared.runs_code
+        reach = partial(self._selector.reach, runs_code=runs_code)
+        snapshot = Snapshot(
+            site.contents, tree.top, tree.followed, self.small_files, reach
+        )
+        copies = self.copies(site, snapshot.sizes(lists))
+        if copies.in_place:
+            from node.workspace.inputs_in_place import InputsInPlace
+
+            paths, has_after = set(copies.in_place), self._request.has_after
+            snapshot.in_place = InputsInPlace(
+                site.contents, site.lasting_id, paths, has_after
+            )
+        return snapshot, copies
 
     def code(self) -> code_variables.Code:
         """Search the chosen code."""

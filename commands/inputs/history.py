@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Iterable, Mapping
 
 from commands.inputs.choosing import ChosenInputs
+from commands.port import remote_work
 from commands.port.call import Call
-from node.contents.manifest import BadManifest, Kind
+from node.contents.manifest import DIGEST, BadManifest, Kind, read_outline
+from node.contents.references import ManifestOutline
 from node.workspace.loading import load_manifest
 from node.workspace.snapshot import layers_of
+from records.digests import is_in_place
 from records.needs import Layer
 from records.record import Record
 
@@ -18,10 +22,14 @@ Versions = Mapping[str, str]  # by path; only files and links
 
 
 class History:
-    """Reads the stored manifests of tasks, each once. `reply` has today's versions."""
+    """Reads the stored manifests of tasks, each once.
 
-    def __init__(self, call: Call, reply: ChosenInputs) -> None:
-        self._call, self._reply = call, reply
+    `reply` has today's versions, from a `node` ('' is this one).
+    """
+
+    def __init__(self, call: Call, node: str, reply: ChosenInputs) -> None:
+        self._call, self._node, self._reply = call, node, reply
+        self._compared: dict[tuple[str, str], bool] = {}  # by path and version
         self._manifests: dict[str, Versions | None] = {}  # by digest
         self._changed: dict[Layer, list[str]] = {}
         self._shared_beyond: dict[Layer | None, list[str]] = {}
@@ -54,7 +62,9 @@ class History:
                     path: versions[path] for path in layer.only if path in versions
                 }
             if layer not in self._changed:
-                self._changed[layer] = self._differing(versions)
+                self._changed[layer] = [
+                    p for p in versions if not await self.is_current(p, versions[p])
+                ]
             changed += self._changed[layer]
             sent.append(versions)
         first = layers[0] if layers else None  # Most tasks of a map share it.
@@ -63,9 +73,21 @@ class History:
         named = [*self._shared_beyond[first], *self._reply.parts[index].paths]
         return list(dict.fromkeys([*changed, *self._beyond(named, sent)]))
 
-    def _differing(self, versions: Versions) -> list[str]:
-        now = self._reply.versions
-        return [path for path in versions if now.get(path, ABSENT) != versions[path]]
+    async def is_current(self, path: str, version: str) -> bool:
+        """Return whether an input of the reply has a version."""
+        both = self._reply.versions.get(path, ABSENT), version
+        if both[0] == version:
+            return True
+        if not (any(map(is_in_place, both)) and all(map(DIGEST.fullmatch, both))):
+            return False
+        if (path, version) not in self._compared:
+            from commands.inputs.versions_in_place import has_version
+
+            request = self._reply.roots[0], path, version
+            self._compared[path, version] = await remote_work.run_on(
+                self._call, self._node, has_version, request
+            )
+        return self._compared[path, version]
 
     def _beyond(self, paths: Iterable[str], sent: list[Versions]) -> list[str]:
         files = (path for path in paths if path in self._reply.versions)
@@ -75,16 +97,24 @@ class History:
         self, digest: str, size: int, node: str, is_file: bool
     ) -> Versions | None:
         if digest not in self._manifests:
-            source = await self._call.role.files.find(digest, size, node, is_file)
+            role = self._call.role
+            originals, outline = role.store.contents.originals, None
+            if digest in originals.sizes:
+                with suppress(OSError):
+                    outline = await self._call.in_thread(originals.outline, digest)
+            source = outline or await role.files.find(digest, size, node, is_file)
             self._manifests[digest] = (
                 None if source is None else await self._call.in_thread(_load, source)
             )
         return self._manifests[digest]
 
 
-def _load(source: bytes | str) -> Versions | None:
+def _load(source: bytes | str | ManifestOutline) -> Versions | None:
     try:
-        manifest = load_manifest(source)
+        if isinstance(source, ManifestOutline):
+            manifest = read_outline(source)
+        else:
+            manifest = load_manifest(source)
     except (BadManifest, OSError):
         return None
     outside = (e._replace(path="/" + e.path) for e in manifest.outside.values())

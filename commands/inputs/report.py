@@ -6,6 +6,7 @@ import shlex
 from typing import Iterable, Iterator, Mapping, Sequence
 
 from commands.inputs.choosing import UNSENDABLE, ChosenInputs, InputPart
+from commands.inputs.copy_plan import CopyPlan
 from commands.port.wording import amount, counted, listed
 from leoronic.inputs.file_choice import Omission, Reason
 from node.terminal import printable
@@ -80,6 +81,20 @@ def summary(reply: ChosenInputs, stdin_bytes: int = 0, verb: str = "sends") -> s
     if left_out:
         clauses.append("left out " + ", ".join(_by_reason(left_out)))
     return "; ".join(clauses)
+
+
+def copy_note(copies: CopyPlan) -> str:
+    """Return a line about large inputs; '' if there is nothing to say."""
+    clauses = []
+    if copies.in_place_bytes:
+        size = amount(copies.in_place_bytes)
+        clauses.append(f"{size} are read in place; leave them alone until the job ends")
+    if copies.avoidable_bytes:
+        size = amount(copies.avoidable_bytes)
+        clauses.append(
+            f"{size} are copied first; to read them in place, add: --no-copy"
+        )
+    return ". Another ".join(clauses)
 
 
 def outside_warning(reply: ChosenInputs, here: str, machines: Sequence[str]) -> str:

@@ -74,6 +74,7 @@ class Selector:
         self.beyond: set[str] = set()  # all paths and patterns outside that it names
         self.listed_outside: dict[Mention, None] = {}  # what its lists name there
         self._forced: list[str] = []  # the directories of --send
+        self._forced_files: set[str] = set()
         self._walked: dict[str, FileChoice] = {}  # by directory
         self._named: set[str] = set()  # by the line, which is sure to go there
         self._asked: set[str] = set()  # links that it may stop at, and --send
@@ -109,8 +110,13 @@ class Selector:
                 choice.named[location.path or "."] = None
                 self._walk(choice, location, is_limited=False)
             else:
+                self._forced_files.add(location.path)
                 self._add_file(choice, location)
         return bool(locations)
+
+    def is_forced(self, path: str) -> bool:
+        """Return whether --send names a file, or a directory above it."""
+        return path in self._forced_files or path.startswith(tuple(self._forced))
 
     def force_outside(self, path: str) -> None:
         """Note a path or a pattern outside the tree that --send names."""

@@ -28,6 +28,7 @@ def install(role: Role) -> None:
             directory_listing,
             outside_versions,
             seven_field_files,
+            versions_in_place,
         )
         from commands.port import remote_work
         from commands.software import replaced, survey
@@ -42,6 +43,8 @@ def install(role: Role) -> None:
             outside_versions.changed_outside,
             replaced.replaced_programs,
             survey.installed_programs,
+            versions_in_place.first_changed,
+            versions_in_place.has_version,
         ]
         function = {each.__name__: each for each in functions}[job]
         request = await stream.read_all()

@@ -26,6 +26,7 @@ from node.futures import NEVER, LoopFuture, spawn
 from node.links.services import Service
 from node.running.environment import task_environ
 from records.compat import NamedTuple
+from records.digests import is_in_place
 from records.needs import File
 
 if TYPE_CHECKING:
@@ -210,7 +211,8 @@ class Replies:
 
 async def fetch(call: Call, node: str, files: Iterable[File]) -> None:
     """Copy contents that a remote function has stored on another node to this one."""
-    distinct = {file.digest: file for file in files} if node else {}
+    copied = (file for file in files if not is_in_place(file.digest))
+    distinct = {file.digest: file for file in copied} if node else {}
     total, done = sum(file.size for file in distinct.values()), 0
     for file in distinct.values():
         call.progress(f"sending the input files: {amount(done)} of {amount(total)}")

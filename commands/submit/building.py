@@ -17,6 +17,7 @@ from commands.following import lookup
 from commands.inputs import report
 from commands.inputs.choosing import ChosenInputs, InputRequest
 from commands.inputs.chosen_files import InputReading
+from commands.inputs.copy_plan import Copying
 from commands.inputs.recipe import FILES_MAX, Recipe
 from commands.port.call import Call
 from commands.port.errors import UsageError
@@ -26,7 +27,7 @@ from commands.submit import machine_check, stdin
 from commands.submit.values import Values, parse_aside
 from commands.submit.variables import describe_shell, warn_of_unsent
 from records.compat import NamedTuple
-from records.needs import PROFILE_NAMES, Needs, Workspace
+from records.needs import PROFILE_NAMES, LargeData, Needs, Workspace
 from records.record import NewTask
 from records.submitter import Submitter
 
@@ -285,7 +286,21 @@ async def _request(
         staged=options.get("--staged"),
         can_mount=await machine_check.can_mount(call, call.ghost),
         umask=call.caller.umask,
+        copying=_copying(options),
     )
+
+
+def _copying(options: Options) -> Copying:
+    if options.verb == "submit" or options.uses_nodes_as_they_are:
+        if "--no-copy" in options:
+            other = "--everywhere" if "--everywhere" in options else "--no-send"
+            raise UsageError(f"--no-copy does not work with {other}. Give only one")
+        return Copying.ALWAYS
+    if "--no-copy" in options:
+        return Copying.NEVER
+    if options.verb == "add" or "--no-wait" in options or "--at" in options:
+        return Copying.OR_REFUSE
+    return Copying.SHARED_IF_THEY_FIT if options.verb == "map" else Copying.IF_THEY_FIT
 
 
 def _wishes(call: Call, options: Options, needs: Needs) -> Submitter:
@@ -346,6 +361,10 @@ def with_inputs(needs: Needs, recipe: Recipe, reply: ChosenInputs, index: int) -
     )
     files = [file for file in needs.files if file.digest == workspace.stdin][:1]
     files += [file for file in needs.files if file.name in PROFILE_NAMES]
-    needs = needs._replace(files=(*stored.files, *files), workspace=workspace)
+    divisible = (f.digest for f in stored.files if f.name in reply.copies.divisible)
+    data = LargeData(reply.copies.is_large, tuple(divisible), stored.unlisted_bytes)
+    needs = needs._replace(
+        files=(*stored.files, *files), workspace=workspace, data=data
+    )
     fields.check_needs(needs)
     return needs

@@ -1,6 +1,6 @@
 """Adding a map's tasks while its inputs are still being read.
 
-Reading and hashing many large files takes minutes on an old machine, and the cluster
+Copying and hashing up to 1 GiB takes many seconds on an old machine, and the cluster
 should work meanwhile. No result is delivered until the last input has been read, so the
 tasks see the same files as if they had all been added at once.
 """

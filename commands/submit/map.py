@@ -117,7 +117,7 @@ async def _run_job(
             added = await growing.add_while_reading(call, new, built.rest, notification)
             count = len(added)
         if waits and count:
-            _say_on_interrupt(call, name)
+            _say_on_interrupt(call, name, bool(built.reply.copies.in_place_bytes))
         if built.rest is None and (new or not count):
             added = await add_to_queue(call, new, not waits, is_followed=waits)
     if not waits:
@@ -140,15 +140,18 @@ async def _run_job(
 
 async def resume_map(call: Call, records: TaskList, name: str, count: int) -> int:
     """Continue a map after an update."""
-    _say_on_interrupt(call, name)
+    _say_on_interrupt(call, name, records[0].needs.data.is_large)
     keys = list(call.core.queue.labels.get(records[0].label, ()))
     return await _finish_map(call, records, Label(name), count, keys, None)
 
 
-def _say_on_interrupt(call: Call, name: str) -> None:
+def _say_on_interrupt(call: Call, name: str, reads_in_place: bool) -> None:
+    warning = (
+        ", so leave their input files alone until they end" if reads_in_place else ""
+    )
     call.on_interrupt(
-        f"the tasks of {name} continue. Repeat the command to attach to them, or "
-        f"stop them with: leoronic_del_task {name}"
+        f"the tasks of {name} continue{warning}. Repeat the command to attach to them, "
+        f"or stop them with: leoronic_del_task {name}"
     )
 
 

@@ -25,7 +25,8 @@ from commands.submit.outside_changes import OutsideChanges
 from commands.submit.values import Values
 from leoronic.task_options import OUTCOME, TASK_OPTIONS
 from records.compat import NamedTuple
-from records.needs import Needs, StartTime, Workspace
+from records.digests import is_in_place
+from records.needs import LargeData, Needs, StartTime, Workspace
 from records.record import UNFINISHED, Label, NewTask, Record, State
 from records.submitter import Submitter
 
@@ -188,10 +189,10 @@ async def new_tasks(
 class _Comparison:
     def __init__(self, call: Call, built: Built, values: Values) -> None:
         self._call, self._versions = call, built.reply.versions
-        self._history = History(call, built.reply)
+        self._history = History(call, call.ghost, built.reply)
         self._sources = set(values.sources)
         self._values = {os.path.normpath(v) for row in values.rows for v in row}
-        self._produced: set[tuple[str, str]] = set()  # paths and versions
+        self._produced: dict[str, list[str]] = defaultdict(list)  # versions, by path
         self._outdated_jobs: set[str] = set()  # a file that they fetched has changed
         self._jobs: set[str] = set()  # the labels of the earlier tasks
         self._roots, self._indexes = built.reply.roots, built.reply.indexes
@@ -201,16 +202,17 @@ class _Comparison:
         """Take in an earlier task."""
         self._jobs.add(record.label)
         self.outside.note(record)
-        self._produced.update((await self._history.results(record) or {}).items())
+        for path, version in (await self._history.results(record) or {}).items():
+            self._produced[path].append(version)
 
     async def note_fetched(self) -> None:
         call, jobs = self._call, sorted(self._jobs)
         changed = await remote_work.run_on(
             call, call.ghost, changed_since_fetched, jobs
         )
-        own = {f"{root}/{path}" for path, _ in self._produced for root in self._roots}
+        own = {f"{root}/{path}" for path in self._produced for root in self._roots}
         self._outdated_jobs = {job for job in jobs if not own.issuperset(changed[job])}
-        await self.outside.look([p for p, _ in self._produced if p.startswith("/")])
+        await self.outside.look([p for p in self._produced if p.startswith("/")])
 
     async def is_same(self, record: Record, task: NewTask, row: int) -> bool:
         if record.state is State.DONE:
@@ -226,13 +228,20 @@ class _Comparison:
         if record.needs.files == task.needs.files:
             return True
         changes = await self._history.changes(record, self._indexes[row])
-        return changes is not None and all(map(self._is_expected, changes))
+        for path in changes or ():
+            if not await self._is_expected(path):
+                return False
+        return changes is not None
 
-    def _is_expected(self, path: str) -> bool:
+    async def _is_expected(self, path: str) -> bool:
         """Return whether an input differs only because of the map itself."""
         version = self._versions.get(path, ABSENT)
-        if (path, version) in self._produced or version in self._sources:
+        produced = self._produced.get(path, [])
+        if version in produced or version in self._sources:
             return True
+        for each in produced if is_in_place(version) else ():
+            if await self._history.is_current(path, each):
+                return True
         return version == ABSENT and path in self._values  # It has become a value.
 
     async def delivered_paths(self, record: Record) -> list[str]:
@@ -245,7 +254,7 @@ def _without_inputs(needs: Needs) -> Needs:
     workspace = needs.workspace or Workspace()
     kept = Workspace(stdin=workspace.stdin, env=workspace.env, mirror=workspace.mirror)
     start = needs.start and StartTime(needs.start.text)
-    needs = needs._replace(typed="", merges_output=False, start=start)
+    needs = needs._replace(typed="", merges_output=False, start=start, data=LargeData())
     return needs._replace(files=(), workspace=kept, submitter=_lasting(needs.submitter))
 
 

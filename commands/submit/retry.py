@@ -10,8 +10,10 @@ from commands.following import lookup
 from commands.following.task_list import TaskList
 from commands.inputs import chosen_files, report
 from commands.inputs.choosing import InputRequest
+from commands.inputs.copy_plan import Copying
 from commands.inputs.history import History
 from commands.inputs.recipe import Recipe, recipe_of
+from commands.port import remote_work
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import Refused, UsageError
 from commands.port.remote_work import SiteUnreachable
@@ -20,6 +22,8 @@ from commands.software.survey import Shell
 from commands.submit import building, machine_check, variables
 from node.software import profile
 from records.compat import NamedTuple
+from records.digests import is_in_place
+from records.ended import INPUT_CHANGED
 from records.needs import File, Needs, Workspace
 from records.record import UNFINISHED, NewTask, Record, State
 from records.submitter import VARIABLES_NAME, Submitter
@@ -54,6 +58,7 @@ async def retry(call: Call) -> None:
     options, words = call.parse(1, ANY_NUMBER, "same-files")
     records = await (_all_failed(call) if "all" in words else _chosen(call, words))
     renewed = {} if "same-files" in options else await _read_inputs(call, records)
+    await _check_in_place(call, [r for r in records if r.key not in renewed])
     tasks = []
     for record in records:
         needs = renewed.get(record.key) or _stored_needs(call, record)
@@ -111,8 +116,29 @@ async def _chosen(call: Call, words: Sequence[str]) -> list[Record]:
     return finished
 
 
+async def _check_in_place(call: Call, records: list[Record]) -> None:
+    """Refuse tasks whose files in place are no longer as they were at their add."""
+    by_node: dict[str, dict[str, str]] = defaultdict(dict)
+    for record in records:
+        if record.needs.reads_in_place:
+            caller = call.core.scheduler.caller_of(record)
+            names = by_node[caller.node_id if caller else record.home.node]
+            names.update((file.digest, file.name) for file in record.needs.files)
+    for node, files in by_node.items():
+        from commands.inputs.versions_in_place import first_changed
+
+        there = "" if node == call.core.me.node_id else node
+        path = await remote_work.run_on(call, there, first_changed, files)
+        if path:
+            raise Refused(
+                f"{INPUT_CHANGED.format(path)}, and it was read in place. "
+                "Put it back, or retry without --same-files",
+                nothing_added=True,
+            )
+
+
 def _stored_needs(call: Call, record: Record) -> Needs:
-    missing = call.core.missing_files(record)
+    missing = [f for f in call.core.missing_files(record) if not is_in_place(f.digest)]
     if missing:
         raise Refused(
             f"{missing[0].shown}, which {record.shown} needs, is no longer stored. "
@@ -172,6 +198,7 @@ async def _renew(
         can_mount=await machine_check.can_mount(call, node),
         shell=await _stored_shell(call, group, records[0]),
         umask=(records[0].needs.workspace or Workspace()).umask,
+        copying=_copying(records),
     )
     reply, survey = await chosen_files.choose_inputs(call, node, request)
     submitter = group.submitter
@@ -182,7 +209,7 @@ async def _renew(
             variables_read=submitter.variables_read,
             serves_views=now.serves_views and submitter.serves_views,
         )
-    history, recipe = History(call, reply), Recipe(group.no_send, group.sends, ())
+    history, recipe = History(call, node, reply), Recipe(group.no_send, group.sends, ())
     changed: list[str] = []
     for record, index in zip(records, reply.indexes):
         needs = record.needs
@@ -193,7 +220,15 @@ async def _renew(
         await call.checkpoint()
     if any(omission.is_named for omission in report.omissions(reply)):
         call.err(report.summary(reply))
+    if reply.copies.in_place_bytes:
+        call.err(report.copy_note(reply.copies))
     return changed
+
+
+def _copying(records: list[Record]) -> Copying:
+    if any(record.needs.reads_in_place for record in records):
+        return Copying.NEVER
+    return Copying.ALWAYS
 
 
 async def _stored_shell(call: Call, group: _Group, record: Record) -> Shell | None:

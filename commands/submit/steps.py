@@ -49,6 +49,7 @@ async def make_tasks(call: Call) -> list[NewTask]:
 async def announce(call: Call, built: Built) -> None:
     """Say what is sent, and what would not come back from another machine."""
     _say(call, built.summary)
+    _say(call, report.copy_note(built.reply.copies))
     needs = built.tasks[0].needs if built.tasks else NO_NEEDS
     submitter = needs.submitter
     if submitter is None:

@@ -56,6 +56,7 @@ SETTINGS = {
     "VIEW": Definition("on", "on, or off to neither mount nor serve views"),
     "RESOURCES": Definition("", "what tasks may ask for by --needs: gpu=2 scanner=1"),
     "DISKLESS": Definition("off", "on if its files are lost with the power, or off"),
+    "COPY_LIMIT": Definition("1G", "the size up to which files are copied and kept"),
 }
 # What Leoronic itself sets, in the user's shell and for the commands that it runs.
 NOT_SETTINGS = (
@@ -86,6 +87,7 @@ class Settings(NamedTuple):
     view: bool
     resources: Mapping[str, int]
     diskless: bool
+    copy_limit: int
 
     program: str  # the folder of the scripts
     directory: str  # the working directory
@@ -139,6 +141,7 @@ def read_settings(
         view=read("VIEW", _switch("on")),
         resources=_within_devices(read("RESOURCES", read_resources), environ),
         diskless=read("DISKLESS", _switch("on")),
+        copy_limit=read("COPY_LIMIT", _number(1, SIZE_BYTES_MAX)),
         program=os.path.abspath(program),
         directory=directory,
         hostname=hostname,

@@ -1,7 +1,8 @@
 """The content store: byte strings in files that are named by their SHA-256.
 
 It holds tasks' inputs and results, and outputs too large for the database. Its methods
-may block on the disk, so they are for threads, and any thread may call them.
+may block on the disk, so they are for threads, and any thread may call them. For large
+data, a user's own file takes the place of the stored one (originals.py).
 
 When space is short, contents are evicted: inputs first, then delivered results, then
 outputs, each in the order of their last use. Outputs that a command has yet to print
@@ -28,21 +29,32 @@ import time
 from functools import partial
 from hashlib import sha256
 from itertools import islice
-from typing import Callable, Collection, Iterable, Iterator, Sequence
+from typing import BinaryIO, Callable, Collection, Iterable, Iterator, Sequence
 
-from node.disk import discard, free_bytes, no_space, start_flushing, sync
+from node.contents.originals import Originals
+from node.disk import (
+    PIECE_BYTES,
+    discard,
+    free_bytes,
+    no_space,
+    start_flushing,
+    sync,
+    total_bytes,
+)
 from node.futures import NEVER
 from node.loop import clock
+from records.digests import is_in_place
 from records.estimates import Estimates
 
 SMALL_OUTPUT_BYTES = 64 << 10  # outputs up to this size are in the database instead
-PIECE_BYTES = 1 << 20  # of a file, read at once
 FLUSH_BYTES = 2 << 20  # of a part, handed to the disk at once
 BATCH_MAX = 100  # contents that are written before they are synced together
 FREE_BYTES = 64 << 20  # eviction tries to keep this much of the disk free, for tasks
 RESERVED_BYTES = 12 << 20  # the journal calls the disk full at 8 MiB
 SPARE_RESERVE_BYTES_MAX = 2 << 30  # spare copies leave a quarter of the disk, or this
 UNREAD_S = 60.0  # an output this young may not have been shown to its user yet
+COPY_LIMIT_BYTES = 1 << 30  # unless LEORONIC_COPY_LIMIT is set
+KEPT_SHARE = 20  # Copies that no task needs take at most a twentieth of the disk.
 FRESH_IDLE_S = 60.0  # with nothing stored for so long, no add is still in progress
 FRESH_S_MAX = 6 * 3600.0  # ... nor one that began this long ago
 UNSERVED_S = 3600.0  # how long a ghost does not evict results that no node has fetched
@@ -80,9 +92,13 @@ def pieces_of(content: bytes | str) -> Iterator[bytes]:
 
 
 class PartialContent:
-    """A content that is being written, under a temporary name."""
+    """A content that is being written, under a temporary name.
 
-    def __init__(self, path: str, size: int) -> None:
+    The copy of a file in place is given its `digest`, since no hash could confirm it.
+    """
+
+    def __init__(self, path: str, size: int, digest: str = "") -> None:
+        self._digest = digest
         self.path = path
         self.size = size  # as announced
         self.written = self._flushed = 0
@@ -91,7 +107,8 @@ class PartialContent:
 
     def write(self, piece: bytes) -> None:
         """Append a piece. Readers of `path` see it when this returns."""
-        self._summary.update(piece)
+        if not self._digest:
+            self._summary.update(piece)
         rest = memoryview(piece)
         while rest:
             rest = rest[self._file.write(rest) :]
@@ -103,6 +120,8 @@ class PartialContent:
     def close(self) -> str:
         """Stop writing, and return the digest of what was written."""
         self._file.close()
+        if self._digest:
+            return self._digest if self.written == self.size else ""
         self.size = self.written  # It needs no more space.
         return self._summary.hexdigest()
 
@@ -117,6 +136,8 @@ class ContentStore:
         self.folder = home + "/files"
         self.is_ghosts = False
         self.held: dict[str, int] = {}  # the sizes of the contents that are here
+        self.originals = Originals(home, self._on_found, self._on_changed)
+        self.copy_limit = COPY_LIMIT_BYTES
         self.lost_outputs = 0  # how many were evicted, for the doctor
         # Set by the owner, and called in threads.
         self.needed: Callable[[], set[str]] = lambda: set(self.held)
@@ -128,6 +149,7 @@ class ContentStore:
         self.is_frozen: Callable[[], bool] = lambda: False
         self.on_stored: Callable[[str, int], object] = lambda digest, size: None
         self.on_dropped: Callable[[str], object] = lambda digest: None
+        self.on_changed: Callable[[str, str], object] = lambda digest, path: None
         self.on_estimated: Callable[[str, Estimates], object] = lambda *what: None
         self._lock = threading.RLock()
         self._parts: set[PartialContent] = set()
@@ -140,8 +162,11 @@ class ContentStore:
 
     def open(self) -> None:
         """Learn what is here, and remove what a crash left incomplete."""
+        self.originals.load()
         for name in os.listdir(self.folder):
-            if DIGEST.fullmatch(name):
+            if is_in_place(name) and os.lstat(self.path(name)).st_nlink > 1:
+                os.unlink(self.path(name))  # A delivery was about to replace the file.
+            elif DIGEST.fullmatch(name):
                 size = self._size(name)  # None: a link whose target is gone
                 if size is not None:
                     self.held[name] = size
@@ -156,11 +181,58 @@ class ContentStore:
         """Return a new path for a temporary file, which `open` would remove."""
         return self.path("part-" + os.urandom(8).hex())
 
+    # --- stored or not ----------------------------------------------------------------
+
+    def known(self) -> set[str]:
+        """Return all that `drop` could remove. Does not block."""
+        return {*self.held.copy(), *self.originals.sizes.copy()}
+
+    def pieces(self, digest: str) -> Iterator[bytes]:
+        """Yield a content, from the store or from the user's file."""
+        if os.path.exists(self.path(digest)):
+            return pieces_of(self.path(digest))
+        return self.originals.pieces(digest)
+
+    @contextlib.contextmanager
+    def opened(self, digest: str) -> Iterator[BinaryIO]:
+        """Open a content. Leaving raises OSError if the user's file was disturbed."""
+        if os.path.exists(self.path(digest)):
+            self.touch(digest)
+            with open(self.path(digest), "rb", 0) as stored:
+                yield stored
+        else:
+            with self.originals.opened(digest) as (file, check):
+                yield file
+                check()
+
+    def restore(self, digest: str) -> None:
+        """Copy a content into the store, if only a user's files have it."""
+        if digest not in self.held and self.originals.has(digest):
+            size = self.originals.sizes[digest]
+            self.keep_as(digest, self.originals.pieces(digest), size)
+
+    def _on_found(self, digest: str, size: int) -> None:
+        self.on_stored(digest, size)
+
+    def _on_changed(self, digest: str, path: str) -> None:
+        with self._lock:
+            if digest not in self.held:
+                self.on_changed(digest, path)
+
     # --- storing ----------------------------------------------------------------------
 
     def keep(self, pieces: Iterable[bytes], size: int) -> str:
         """Store a content of about this size as fresh, and return its digest."""
         return self.keep_many([(pieces, size)])[0]
+
+    def keep_as(self, digest: str, pieces: Iterable[bytes], size: int) -> None:
+        """Store a known content. Raises OSError, also if these are other bytes."""
+        with self.part(size, digest=digest) as part:
+            for piece in pieces:
+                part.write(piece)
+            if part.close() != digest:
+                raise OSError("a copy is incomplete or damaged")
+            self.adopt(part.path, digest, is_fresh=False)
 
     def keep_many(
         self, contents: Iterable[tuple[Iterable[bytes], int]], is_fresh: bool = True
@@ -236,22 +308,26 @@ class ContentStore:
         os.utime(self.path(digest))
 
     @contextlib.contextmanager
-    def part(self, size: int, is_spare: bool = False) -> Iterator[PartialContent]:
+    def part(
+        self, size: int, is_spare: bool = False, digest: str = ""
+    ) -> Iterator[PartialContent]:
         """Reserve space for a content, or raise ENOSPC. Finish it with `adopt`.
 
-        A spare copy leaves more space free, and evicts no output.
+        A spare copy leaves more space free, and evicts no output. The copy of a file in
+        place leaves room for its task, or those of later tasks could fill the disk.
         """
+        digest = digest if is_in_place(digest) else ""
+        leave_free = RESERVED_BYTES + (size if digest else 0)
         if is_spare:
-            leave_free = self._spare_reserve()
+            leave_free = max(leave_free, self.spare_reserve())
             self.make_room(size + leave_free, age_s=NEVER)
         else:
-            leave_free = RESERVED_BYTES
             self.make_room(size + FREE_BYTES)
             self.make_room(size + leave_free, age_s=0.0)
         with self._lock:
             if self._available() < size + leave_free:
                 raise no_space()
-            part = PartialContent(self.scratch_path(), size)
+            part = PartialContent(self.scratch_path(), size, digest)
             self._parts.add(part)
         try:
             yield part
@@ -265,10 +341,14 @@ class ContentStore:
         """Return whether the disk has space for what only saves time."""
         return self._available() > 2 * FREE_BYTES + PIECE_BYTES
 
-    def _spare_reserve(self) -> int:
-        status = os.statvfs(self.folder)
-        quarter = status.f_blocks * status.f_frsize // 4
+    def spare_reserve(self) -> int:
+        """Return how much of the disk spare copies leave free."""
+        quarter = total_bytes(self.folder) // 4
         return max(FREE_BYTES, min(quarter, SPARE_RESERVE_BYTES_MAX))
+
+    def kept_bytes_max(self) -> int:
+        """Return the bound on the copies that no unfinished task needs."""
+        return min(self.copy_limit, total_bytes(self.folder) // KEPT_SHARE)
 
     def _give_names(self, written: Sequence[tuple[str, str]], is_fresh: bool) -> None:
         """Sync files and rename each to its digest, unless that content is here."""
@@ -346,11 +426,12 @@ class ContentStore:
         A record with runs introduces only what they produced. Its inputs may be fresh
         again, for another add.
         """
-        if not self.held:
+        originals = self.originals.sizes
+        if not (self.held or originals):
             return
         needs, has_runs, runs = text.partition(RUNS)
         named = QUOTED_DIGEST.findall(runs if has_runs else needs)
-        introduced = {digest for digest in named if digest in self.held}
+        introduced = {d for d in named if d in self.held or d in originals}
         now = clock()
         for digest in introduced:
             self._used[digest] = now
@@ -362,11 +443,12 @@ class ContentStore:
             self._produced.update(introduced)
             self._printed.update(introduced.intersection(OUTPUT.findall(runs)))
 
-    def _is_fresh(self, digest: str) -> bool:
+    def is_fresh(self, digest: str, idle_s: float = FRESH_IDLE_S) -> bool:
+        """Return whether a record may be about to name a content."""
         stored_at, now = self._fresh.get(digest), clock()
         if stored_at is None or now > stored_at + FRESH_S_MAX:
             return False
-        return bool(self._parts) or now < self._stored_at + FRESH_IDLE_S
+        return bool(self._parts) or now < self._stored_at + idle_s
 
     # --- removing ---------------------------------------------------------------------
 
@@ -392,7 +474,7 @@ class ContentStore:
             (
                 digest in self._printed,
                 digest in self._produced,
-                self._last_use(digest),
+                self.last_use(digest),
                 digest,
             )
             for digest in digests.intersection(self.held.copy())
@@ -402,7 +484,7 @@ class ContentStore:
                 break
             is_young = is_output and abs(time.time() - used_at) < age_s
             if not is_young and self._may_evict(digest):
-                self._drop(digest, began)
+                self.drop_copy(digest, began)
                 self.lost_outputs += is_output and digest not in self.held
 
     def unneeded(self) -> set[str]:
@@ -418,10 +500,12 @@ class ContentStore:
         size = sum(self.held.get(d, 0) for d in self.unneeded() if self._may_evict(d))
         return size if not archived or self.unread() else size + archived
 
-    def could_hold(self, size: int) -> bool:
-        """Return whether so many more bytes would fit, and leave room for tasks."""
-        lacking = size + FREE_BYTES - self._available()
-        return lacking <= 0 or lacking <= self.reclaimable_bytes(self.folder)
+    def lacks(self, size: int) -> int:
+        """Return by how much so many more bytes would not fit, after all evictions."""
+        lacking = size + RESERVED_BYTES - self._available()
+        return (
+            max(lacking - self.reclaimable_bytes(self.folder), 0) if lacking > 0 else 0
+        )
 
     def shares_disk_with(self, directory: str) -> bool:
         """Return whether evictions free space in that directory."""
@@ -430,33 +514,47 @@ class ContentStore:
     def _may_evict(self, digest: str) -> bool:
         produced_at = self._unserved.get(digest)
         is_only_copy = produced_at is not None and clock() < produced_at + UNSERVED_S
-        return not is_only_copy and not self._is_fresh(digest)
+        return not is_only_copy and not self.is_fresh(digest)
 
     def drop(self, digests: Iterable[str], unused_since: float) -> None:
-        """Remove contents, except those that are fresh or were used since that time."""
+        """Forget contents, except those that are fresh or were used since that time."""
         if self.is_frozen():
             return
-        for digest in digests:
-            self._drop(digest, unused_since)
-
-    def _drop(self, digest: str, unused_since: float) -> None:
+        digests = list(digests)
         with self._lock:
-            is_in_use = digest in self._used and self._used[digest] >= unused_since
-            if is_in_use or self._is_fresh(digest):
-                return
+            idle = (each for each in digests if self._is_idle(each, unused_since))
+            self.originals.remove(idle)
+        for digest in digests:
+            self.drop_copy(digest, unused_since)
+
+    def _is_idle(self, digest: str, since: float) -> bool:
+        is_in_use = digest in self._used and self._used[digest] >= since
+        return not (is_in_use or self.is_fresh(digest))
+
+    def drop_copy(self, digest: str, unused_since: float) -> None:
+        """Like `drop`, but a user's file goes on standing for the content."""
+        with self._lock:
+            if self._is_idle(digest, unused_since):
+                self.unlink(digest)
+
+    def unlink(self, digest: str) -> None:
+        """Remove the stored file of a content, even if it is in use."""
+        with self._lock:
             self.held.pop(digest, None)
             self._produced.discard(digest)
             self._printed.discard(digest)
             self._used.pop(digest, None)
             self._unserved.pop(digest, None)
             self._fresh.pop(digest, None)
-            self.on_dropped(digest)
+            if not self.originals.has(digest):
+                self.on_dropped(digest)
             path = self.path(digest)
             if os.path.islink(path):  # a result that did not fit this disk
                 discard(os.path.realpath(path))
             discard(path)
 
-    def _last_use(self, digest: str) -> float:
+    def last_use(self, digest: str) -> float:
+        """Return when a content was last stored or used, by the wall clock."""
         try:
             return os.path.getmtime(self.path(digest))
         except OSError:

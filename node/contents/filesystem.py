@@ -8,7 +8,7 @@ import stat
 import time
 from typing import BinaryIO, Generator
 
-from node.contents.content_store import PIECE_BYTES
+from node.disk import PIECE_BYTES
 from records.compat import NamedTuple
 
 PART_PREFIX = ".leoronic_part_"  # of a file that is still being written

@@ -23,7 +23,8 @@ from enum import Enum
 from hashlib import sha256
 from typing import BinaryIO, Callable, Iterable, Iterator, Mapping, Sequence, Union
 
-from node.contents.content_store import PIECE_BYTES
+from node.contents.references import ManifestOutline
+from node.disk import PIECE_BYTES
 from records.compat import NamedTuple
 
 MAGIC = b"leoronic manifest 1\n"
@@ -81,7 +82,7 @@ class Entry(NamedTuple):
     digest: str = ""
     offset: int = NOT_INLINE  # of a file's bytes within the manifest
     target: str = ""  # of a link
-    # The next four are for results only.
+    # The next four are for results. An input in place may have its hash as its `base`.
     base: str = ""  # the version that the task was given at this path, if any
     is_fresh: bool = False  # the time is that of writing, not one that the task chose
     base_mode: int = UNKNOWN_MODE  # the mode that the task was given
@@ -147,6 +148,16 @@ class Manifest(NamedTuple):
     def outside_part(self) -> Manifest:
         """Return the entries outside the directory as a result for /."""
         return Manifest(self.source, dict(self.outside), is_marked=self.is_marked)
+
+    def inline(self) -> list[Entry]:
+        """Return the files that have bytes in it, in their order.
+
+        The paths of those outside the directory are absolute.
+        """
+        outside = (e._replace(path="/" + e.path) for e in self.outside.values())
+        entries = (*self.entries.values(), *outside)
+        files = (entry for entry in entries if entry.size and not entry.is_large)
+        return sorted(files, key=lambda entry: entry.offset)
 
     def inline_pieces(self, entry: Entry) -> Iterator[bytes]:
         """Yield the bytes of an inline file."""
@@ -300,7 +311,22 @@ def is_manifest(source: Source) -> bool:
 
 def read_manifest(source: Source) -> Manifest:
     """Read and check a manifest. Raises BadManifest, or OSError from the disk."""
+    return _parse(source, *_read_index(source))
+
+
+def outline_of(source: Source, paths: Sequence[str] | None = None) -> ManifestOutline:
+    """Return a manifest without the bytes of its files, which `paths` may have."""
     index, inline_end = _read_index(source)
+    tail = index + b"\n%012d" % len(index)
+    return ManifestOutline(inline_end + len(tail), tail, paths)
+
+
+def read_outline(outline: ManifestOutline) -> Manifest:
+    """Return the entries of an outline, as a manifest that has no bytes."""
+    return _parse(b"", outline.tail[:-TRAILER_BYTES], outline.size - len(outline.tail))
+
+
+def _parse(source: Source, index: bytes, inline_end: int) -> Manifest:
     try:
         fields = json.loads(index.decode("ascii"))
         if not isinstance(fields, dict):

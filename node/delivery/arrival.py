@@ -8,16 +8,18 @@ from __future__ import annotations
 import os
 import stat
 import time
+from contextlib import suppress
 
 from leoronic.inputs.tree import as_task_sees
 from node.contents import permissions, sqlite_files
 from node.contents.confinement import is_inside
 from node.contents.delivery_notes import abridged
 from node.contents.filesystem import set_mode
-from node.contents.manifest import Entry, Manifest, Reach
+from node.contents.manifest import LARGE_BYTES, Entry, Manifest, Reach
 from node.delivery.conflicts import Action, Origin
 from node.delivery.destination import DeliverySite, has_log, version_at
 from node.delivery.journal import Delivered, Provenance
+from node.delivery.single_copies import DeliveredFile, keep_for_tasks
 from node.delivery.spelling import Spellings, free_names
 from node.delivery.staging import Staged
 from node.delivery.writers import Writer
@@ -48,6 +50,8 @@ class Arrival:
         self.is_whole = True  # false once an entry has been left out
         self.earlier = home.journal.of_run(origin.run) if overwrite else {}
         self.placed = Spellings()  # the paths that hold this result
+        self.files: dict[str, DeliveredFile] = {}  # by their paths in the result
+        self._expected: dict[str, Entry] = {}  # by the paths that they are to have
         self.changed_folders: set[str] = set()  # to be synced
         self._creation_limits: dict[str, int] = {}  # by directory
         self._lead = "/" if as_task_sees(top) == "/" else ""  # of a path in a note
@@ -87,6 +91,16 @@ class Arrival:
         """Note that a path holds a part of this result."""
         self.placed.add(full)
         self.changed_folders.add(os.path.dirname(full))
+        entry = self._expected.pop(full, None)
+        if entry is not None:
+            with suppress(OSError):
+                time_ns = os.lstat(full).st_mtime_ns if entry.is_large else 0
+                self.files[entry.path] = DeliveredFile(entry, full, time_ns)
+
+    def expect(self, entry: Entry, full: str) -> None:
+        """Note which entry the next `note_placed` of a path is about."""
+        if entry.size:
+            self._expected[full] = entry
 
     def writers(self, full: str, status: os.stat_result) -> list[Writer]:
         """Return who would go on writing to a file after it has lost its name."""
@@ -94,7 +108,13 @@ class Arrival:
 
     def keep_version(self, full: str, status: os.stat_result, is_leaving: bool) -> None:
         """Keep a file for unfinished tasks, before it loses its name or changes."""
-        if self.origin.has_others and self.home.kept is not None:
+        origin, contents = self.origin, self.home.contents
+        if not origin.has_others or self.home.kept is None:
+            return
+        is_in_place = keep_for_tasks(contents, full, status, origin.spent, is_leaving)
+        # To keep these for any task that may open them would double a library.
+        most = LARGE_BYTES if origin.is_large else contents.copy_limit
+        if not is_in_place and status.st_size <= most:
             self.home.kept.keep(full, status, is_leaving)
 
     def free_name(self, entry: Entry, full: str, ending: str) -> str:
@@ -176,6 +196,7 @@ class Arrival:
     ) -> None:
         """Write the journal. This comes before the change that it describes."""
         origin = self.origin
+        self.expect(entry, full)
         if provenance is None and entry.version == entry.base:
             provenance = Provenance.USER
         elif provenance is None:

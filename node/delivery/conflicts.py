@@ -45,6 +45,9 @@ class Origin(NamedTuple):
     has_others: bool = False  # unfinished tasks that may need a replaced version
     may_write_outside: bool = False  # It ran in a full view.
     key: str = ""  # of this try, after which release 1.0 named its temporary file
+    is_large: bool = False  # see LargeData
+    spent: Sequence[str] = ()  # the digests of its inputs that no unfinished task needs
+    is_needed: bool = True  # A part of the result has a further use in the store.
 
 
 class Occupant(NamedTuple):

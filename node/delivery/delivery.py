@@ -2,7 +2,8 @@
 
 A comrade delivers to itself, or asks one of its ghosts. The contents are first fetched
 into the store, several results at once. What does not fit the state disk is instead
-read from another node straight into the destination.
+read from another node straight into the destination. So is a result beyond the bound on
+kept copies, unless it can be moved there from the store (single_copies.py).
 
 Each destination directory has its own thread (directory_thread.py), so one on a file
 server that hangs holds up no other.
@@ -10,6 +11,7 @@ server that hangs holds up no other.
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import time
@@ -20,14 +22,15 @@ from typing import Callable, Iterator, Sequence
 
 from leoronic.inputs.tree import real_path, view_root
 from node.contents.content_store import (
+    FREE_BYTES,
     SMALL_OUTPUT_BYTES,
     ContentStore,
     digest_of,
-    pieces_of,
 )
-from node.contents.delivery_notes import join_notes, make_report
+from node.contents.delivery_notes import abridged, join_notes, make_report
 from node.contents.filesystem import make_directories, missing_directories
 from node.contents.manifest import BadManifest, Manifest, Source
+from node.delivery import single_copies
 from node.delivery.conflicts import Origin
 from node.delivery.destination import DeliverySite
 from node.delivery.directory_thread import DirectoryThread, Steps
@@ -48,9 +51,11 @@ from node.view.directory_index import parse_index
 from node.view.outside_writes import OutsideWrites
 from node.workspace.loading import load_manifest
 from records.compat import NamedTuple
-from records.ended import HOME_IS_GONE
+from records.ended import HOME_IS_GONE, RESULT_CHANGED
+from records.units import format_size
 
 ATTEMPTS = 6  # then the result counts as lost; its worker may be restarting meanwhile
+JOBS_MAX = 20  # whose delivered bytes are counted
 PAUSE_S = 2.0  # between two attempts
 
 
@@ -80,6 +85,7 @@ class DeliveryRequest(NamedTuple):
     job_index: str  # the digest of the index that has the job's scope, if any
     holders: Sequence[str]  # the nodes that may have these contents; the worker first
     origin: Origin
+    is_lasting: bool = False  # This is the delivery of a result that a record names.
 
 
 class Deliveries:
@@ -98,6 +104,7 @@ class Deliveries:
         self._transfers, self._contents, self._home = transfers, contents, home
         self._stale = StaleTemporaries(home.journal)
         self._threads: dict[str, DirectoryThread[DeliveryOutcome]] = {}  # by directory
+        self._delivered: dict[str, int] = {}  # bytes, by job; the latest is last
         self._latest_rules: tuple[str, OutsideWrites | None] = ("", None)  # by index
 
     async def deliver(self, node: str, request: DeliveryRequest) -> DeliveryOutcome:
@@ -141,10 +148,12 @@ class Deliveries:
     async def serve(self, stream: Stream) -> None:
         """Serve Service.DELIVER."""
         head, _, small = (await stream.read_all()).partition(b"\n")
-        their_now_ns, (*fields, origin_fields) = json.loads(head)
+        their_now_ns, (*fields, origin_fields, is_lasting) = json.loads(head)
         origin = Origin(*origin_fields)
         added_ns = origin.added_ns + time.time_ns() - their_now_ns  # by our own clock
-        request = DeliveryRequest._make([*fields, origin._replace(added_ns=added_ns)])
+        request = DeliveryRequest._make(
+            [*fields, origin._replace(added_ns=added_ns), is_lasting]
+        )
         status, text = await self._deliver_here(request, small or None)
         stream.end(json.dumps([status.value, text]).encode("ascii"))
 
@@ -153,38 +162,68 @@ class Deliveries:
     async def _deliver_here(
         self, request: DeliveryRequest, small: Source | None
     ) -> DeliveryOutcome:
-        await self._prefetch(request, has_manifest=small is not None)
+        is_moved = await self._prefetch(request, has_manifest=small is not None)
         if request.directory not in self._threads:
             forget = partial(self._threads.pop, request.directory)
             self._threads[request.directory] = DirectoryThread(self._loop, forget)
         try:
             thread = self._threads[request.directory]
-            return await thread.run(request.origin.run, self._place(request, small))
+            return await thread.run(
+                request.origin.run, self._place(request, small, is_moved)
+            )
         except RuntimeError:  # No thread can be started just now.
             return DeliveryOutcome(DeliveryStatus.UNREACHABLE)
         finally:
             contents = [request.manifest, *request.large]
             self._contents.release(digest for _, digest in contents)
 
-    async def _prefetch(self, request: DeliveryRequest, has_manifest: bool) -> None:
-        """Fetch the contents into the store, if that leaves as much room again."""
+    async def _prefetch(self, request: DeliveryRequest, has_manifest: bool) -> bool:
+        """Fetch the contents into the store, where that helps.
+
+        Returns whether they are to leave the store with their delivery.
+        """
         wanted = (
             [*request.large] if has_manifest else [request.manifest, *request.large]
         )
         if not wanted:
-            return
+            return False
+        size = sum(size for size, _ in wanted)
         try:
-            free = await self._loop.in_thread(free_bytes, self._contents.path(""))
+            is_fetched, is_moved = await self._loop.in_thread(
+                self._choose_route, request, size, self._count(request, size)
+            )
         except OSError:
-            return
-        if (
-            3 * sum(size for size, _ in wanted) < free
-        ):  # It may be the destination's disk.
-            for size, digest in wanted:
+            return False
+        for size, digest in wanted if is_fetched else ():
+            if request.overwrite or not self._contents.originals.has(digest):
                 await self._transfers.find(digest, size, request.holders[0], True)
+        return is_moved
+
+    def _count(self, request: DeliveryRequest, size: int) -> int:
+        """Return the size of the results of a job so far, with those of a request."""
+        job = request.origin.job
+        if job and request.overwrite:
+            size = self._delivered[job] = self._delivered.pop(job, 0) + size
+            for oldest in list(self._delivered)[:-JOBS_MAX]:
+                del self._delivered[oldest]
+        return size
+
+    def _choose_route(
+        self, request: DeliveryRequest, size: int, job_bytes: int
+    ) -> tuple[bool, bool]:
+        """In a thread: return whether to fetch a result, and whether to move it."""
+        contents = self._contents
+        # The store may be on the destination's disk, where a copy needs as much again.
+        has_room = 3 * size < free_bytes(contents.folder)
+        is_kept = has_room and job_bytes <= contents.kept_bytes_max()
+        if is_kept or request.origin.is_needed or not request.overwrite:
+            return has_room, False
+        if not has_room and contents.shares_disk_with(request.directory):
+            contents.make_room(size + FREE_BYTES)
+        return has_room and contents.shares_disk_with(request.directory), True
 
     def _place(
-        self, request: DeliveryRequest, source: Source | None
+        self, request: DeliveryRequest, source: Source | None, is_moved: bool = False
     ) -> Steps[DeliveryOutcome]:
         """In the directory's thread: place a result."""
         try:
@@ -202,27 +241,57 @@ class Deliveries:
                 placement = ResultPlacement(
                     self._home, top, manifest, request.origin, request.overwrite
                 )
-                # If this fails, --mirror must keep the files that were moved there.
-                if manifest.outside:
-                    yield from self._place_outside(request, manifest, placement)
-                yield from placement.steps(staging)
-        except ContentUnavailable:
+                if is_moved:
+                    staging.link = partial(single_copies.link_stored, self._contents)
+                with self._referring(request, manifest, placement):
+                    # If this fails, --mirror must keep the files that were moved there.
+                    if manifest.outside:
+                        yield from self._place_outside(
+                            request, manifest, placement, staging.link
+                        )
+                    yield from placement.steps(staging)
+        except ContentUnavailable as error:
+            if error.changed and not request.overwrite:
+                text = RESULT_CHANGED.format(error.changed)
+                return DeliveryOutcome(DeliveryStatus.FAILED, text)
             return DeliveryOutcome(DeliveryStatus.LOST)
         except (OSError, BadManifest) as error:
             return DeliveryOutcome(
                 DeliveryStatus.FAILED, f"{request.directory}: {words(error)}"
             )
         if placement.problems:
-            return DeliveryOutcome(
-                DeliveryStatus.FAILED, join_notes(placement.problems + placement.notes)
-            )
+            first, *others = placement.problems + placement.notes
+            if first.endswith(os.strerror(errno.ENOSPC)):
+                first += _shortage(top, manifest, placement)
+            return DeliveryOutcome(DeliveryStatus.FAILED, join_notes([first, *others]))
         return DeliveryOutcome(
             DeliveryStatus.DELIVERED,
             make_report(placement.notes, placement.not_removed),
         )
 
+    @contextmanager
+    def _referring(
+        self, request: DeliveryRequest, manifest: Manifest, placement: ResultPlacement
+    ) -> Iterator[None]:
+        """Let the files that a placement delivers stand for the stored result."""
+        contents, (size, digest) = self._contents, request.manifest
+        try:
+            yield
+        finally:
+            if request.is_lasting:
+                single_copies.refer_to_files(contents, placement.files.values())
+        if request.is_lasting and size > SMALL_OUTPUT_BYTES and not placement.problems:
+            paths = {name: file.path for name, file in placement.files.items()}
+            single_copies.refer_to_inline(
+                contents, digest, manifest, paths, request.directory
+            )
+
     def _place_outside(
-        self, request: DeliveryRequest, manifest: Manifest, inside: ResultPlacement
+        self,
+        request: DeliveryRequest,
+        manifest: Manifest,
+        inside: ResultPlacement,
+        link: Callable[[str, str], bool],
     ) -> Steps[None]:
         """Place the new files outside the directory, and add them to the report."""
         origin, root = request.origin, _root(request)
@@ -235,7 +304,13 @@ class Deliveries:
         )
         with self._staging(request, "outside") as staging:
             self._stale.remove_of_result(root, part, origin, staging)
-            yield from placement.steps(staging)
+            staging.link = link
+            try:
+                yield from placement.steps(staging)
+            finally:
+                inside.files.update(
+                    ("/" + p, file) for p, file in placement.files.items()
+                )
         inside.notes[:0] = [*outside_notes(part), *placement.notes]
         inside.problems += placement.problems
 
@@ -280,7 +355,7 @@ class Deliveries:
             yield self._remote_pieces(node, digest)
 
     def _stored_pieces(self, digest: str) -> Pieces:
-        yield from pieces_of(self._contents.path(digest))
+        yield from self._contents.pieces(digest)
 
     def _remote_pieces(self, node: str, digest: str) -> Pieces:
         def open_stream(then: Callable[[Stream], object]) -> None:
@@ -295,6 +370,18 @@ class Deliveries:
             yield from stream.pieces()
         finally:
             self._loop.call_soon(stream.close)
+
+
+def _shortage(top: str, manifest: Manifest, placement: ResultPlacement) -> str:
+    """Say by how much the rest of a result does not fit, if that can be told."""
+    rest = (
+        e.size for path, e in manifest.entries.items() if path not in placement.files
+    )
+    with suppress(OSError):
+        lacking = sum(rest) - free_bytes(top)
+        if lacking > 0:
+            return f" (the disk of {abridged(top)} lacks {format_size(lacking)})"
+    return ""
 
 
 def _root(request: DeliveryRequest) -> str:

@@ -10,7 +10,7 @@ from typing import Iterator
 
 from leoronic.inputs.tree import real_path
 from node.contents import sqlite_files
-from node.contents.content_store import digest_of_all, pieces_of
+from node.contents.content_store import ContentStore, digest_of_all, pieces_of
 from node.contents.filesystem import PART_PREFIX, status_of
 from node.contents.manifest import (
     DIRECTORY_VERSION,
@@ -24,15 +24,21 @@ from node.contents.protected import Protected
 from node.delivery.journal import Journal
 from node.delivery.writers import Writers
 from node.view.kept_versions import KeptVersions
+from records.digests import is_in_place
 
 
 class DeliverySite:
     """What all deliveries on one machine share."""
 
     def __init__(
-        self, journal: Journal, protected: Protected, kept: KeptVersions | None = None
+        self,
+        journal: Journal,
+        protected: Protected,
+        contents: ContentStore,
+        kept: KeptVersions | None = None,
     ) -> None:
         self.journal, self.protected, self.kept = journal, protected, kept
+        self.contents = contents
         self.writers = Writers()
         self._busy: set[str] = set()
         self._released = threading.Condition()
@@ -49,6 +55,24 @@ class DeliverySite:
             with self._released:
                 self._busy.remove(path)
                 self._released.notify_all()
+
+    def matches_status(self, base: str, path: str, status: os.stat_result) -> bool:
+        """Return whether a file is the one that a result knows only by its status."""
+        is_equal = base == stat_version(status.st_size, status.st_mtime_ns)
+        if is_in_place(base):
+            with suppress(OSError):
+                references, status = (
+                    self.contents.originals.references(base),
+                    os.stat(path),
+                )
+                is_equal = any(each.describes(path, status) for each in references)
+        return is_equal and not sqlite_files.has_log(path)
+
+    def is_as_given(self, base: str, path: str, status: os.stat_result) -> bool:
+        """Return whether a path has the version that a task was given there."""
+        if self.matches_status(base, path, status):
+            return True
+        return not is_in_place(base) and version_as_sent(path, status, base) == base
 
 
 def has_log(path: str, status: os.stat_result) -> bool:
@@ -78,12 +102,6 @@ def version_as_sent(path: str, status: os.stat_result, base: str) -> str:
         with suppress(OSError):
             return version_at(real_path(path), os.stat(path))
     return version_at(path, status)
-
-
-def matches_stat_version(base: str, path: str, status: os.stat_result) -> bool:
-    """Return whether a file is the one that a result knows only by size and time."""
-    is_equal = base == stat_version(status.st_size, status.st_mtime_ns)
-    return is_equal and not sqlite_files.has_log(path)
 
 
 def has_entry(path: str, entry: Entry) -> bool:

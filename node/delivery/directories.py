@@ -21,7 +21,6 @@ from node.contents.manifest import (
 from node.contents.permissions import set_directory_mode
 from node.delivery.arrival import Arrival
 from node.delivery.conflicts import Action
-from node.delivery.destination import version_as_sent
 from node.delivery.spelling import BACKUP, OTHER, numbered
 
 
@@ -111,7 +110,7 @@ class Directories:
         is_meant = entry.base != DIRECTORY_VERSION or entry.is_recreated
         if not (entry.base and is_meant and self._arrival.is_replaceable(full, status)):
             return False
-        is_as_given = version_as_sent(full, status, entry.base) == entry.base
+        is_as_given = self._arrival.home.is_as_given(entry.base, full, status)
         return is_as_given and self._arrival.may_displace(full, status)
 
     def _other_name(self, entry: Entry, full: str) -> str:

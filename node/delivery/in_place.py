@@ -26,7 +26,7 @@ from itertools import takewhile
 from typing import Sequence
 
 from node.contents import permissions, sqlite_files
-from node.contents.content_store import PIECE_BYTES, pieces_of
+from node.contents.content_store import pieces_of
 from node.contents.filesystem import set_mode, set_time, write_all
 from node.contents.manifest import InodeFate, Kind
 from node.delivery.arrival import Arrival
@@ -35,7 +35,7 @@ from node.delivery.destination import has_log, rename_to_free_name, version_at
 from node.delivery.spelling import BACKUP, numbered
 from node.delivery.staging import Staged
 from node.delivery.writers import WriteMode, Writer
-from node.disk import discard, sync
+from node.disk import PIECE_BYTES, discard, sync
 from node.errors import words
 
 MARK, COPY = "_begun", "_old"  # These follow the staged file's name.

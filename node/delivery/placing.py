@@ -47,7 +47,6 @@ from node.delivery.destination import (
     DeliverySite,
     has_entry,
     has_log,
-    matches_stat_version,
     rename_to_free_name,
     version_as_sent,
 )
@@ -63,12 +62,13 @@ from node.delivery.journal import Provenance
 from node.delivery.removals import Removals
 from node.delivery.repository_change import RepositoryChange, by_repository, set_apart
 from node.delivery.spelling import BACKUP, OTHER, numbered
-from node.delivery.staging import Staged, Staging
+from node.delivery.staging import ContentUnavailable, Staged, Staging
 from node.delivery.syncing import sync_all
 from node.delivery.writers import Writer
 from node.disk import discard
 from node.errors import words
 from records.compat import NamedTuple
+from records.ended import RESULT_CHANGED
 
 SKEW_NS = 3 * 10**9  # a greater difference is another clock, not a coarse one
 LOOKS_MAX = 3  # at a name whose file keeps changing while we look
@@ -106,6 +106,7 @@ class ResultPlacement:
         )
         self.notes, self.problems = arrival.notes, arrival.problems
         self.not_removed: list[str] = []
+        self.files = arrival.files
         self._directories = Directories(arrival)
         self._times: dict[str, int] = {}
         self._now_ns = time.time_ns()  # by the destination's clock once we have written
@@ -295,14 +296,24 @@ class ResultPlacement:
         if earlier is not None and has_entry(earlier.path, entry):
             discard(temporary)
             clean_up(temporary)
+            arrival.expect(entry, earlier.path)
             arrival.note_placed(earlier.path)
             arrival.note(earlier.note)
+            return []
+        if entry.is_large and not arrival.overwrite and has_entry(destination, entry):
+            arrival.expect(entry, destination)
+            arrival.note_placed(destination)
             return []
         self._write(entry, temporary, staging)
         return [Staged(entry, temporary, destination, is_behind_link)]
 
     def _write(self, entry: Entry, temporary: str, staging: Staging) -> None:
-        staging.stage(entry, self._arrival.manifest, temporary)
+        try:
+            staging.stage(entry, self._arrival.manifest, temporary)
+        except ContentUnavailable as error:
+            if error.changed and not self._arrival.overwrite:
+                raise OSError(RESULT_CHANGED.format("it")) from None
+            raise
         if self._skew_ns is None:
             self._now_ns = os.lstat(temporary).st_mtime_ns
             skew_ns = self._now_ns - time.time_ns()
@@ -370,8 +381,9 @@ class ResultPlacement:
             return Action.CONFINE if is_barred else Action.YIELD_AT_LINK
         if entry.version == entry.base and has_log(full, status):
             return Action.REFRESH  # The task has only read it, whatever came since.
-        occupant = self._occupant(staged, status)
-        if matches_stat_version(entry.base, full, status):
+        is_base = arrival.home.matches_status(entry.base, full, status)
+        occupant = self._occupant(staged, status, is_base)
+        if is_base:
             entry = entry._replace(base=occupant.version)
         action = decide(entry, occupant, arrival.origin, arrival.is_trusted)
         if action is Action.YIELD_TO_USER and was_interrupted(staged.temporary):
@@ -380,14 +392,19 @@ class ResultPlacement:
         replaces_link |= status.st_nlink > 1 and entry.inode is InodeFate.NEW
         return Action.REPLACE if action is Action.REFRESH and replaces_link else action
 
-    def _occupant(self, staged: Staged, status: os.stat_result) -> Occupant:
+    def _occupant(
+        self, staged: Staged, status: os.stat_result, is_base: bool
+    ) -> Occupant:
         entry, full = staged.entry, staged.destination
         delivered = self._arrival.home.journal.at(full)
         sizes = (entry.size, delivered.size if delivered else None)
         may_match = (
             entry.base or status.st_size in sizes or stat.S_ISLNK(status.st_mode)
         )
-        version = version_as_sent(full, status, entry.base) if may_match else ""
+        if is_base and stat.S_ISREG(status.st_mode) and status.st_size not in sizes:
+            version = entry.base  # Its hash could match nothing.
+        else:
+            version = version_as_sent(full, status, entry.base) if may_match else ""
         if delivered is not None and delivered.version != version:
             delivered = None
         added_ns = self._arrival.origin.added_ns + (self._skew_ns or 0)

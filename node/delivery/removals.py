@@ -22,7 +22,6 @@ from node.contents import sqlite_files
 from node.contents.filesystem import status_of
 from node.contents.manifest import Entry, Kind, Reach, parents
 from node.delivery.arrival import Arrival
-from node.delivery.destination import matches_stat_version, version_as_sent
 from node.delivery.spelling import respell
 
 
@@ -91,7 +90,7 @@ class Removals:
             return "the result is there now"
         if result:  # The task changed only the spelling.
             respell(result)
-        elif not _is_as_given(entry, full, status):
+        elif not self._arrival.home.is_as_given(entry.base, full, status):
             return "it has changed"
         elif not stat.S_ISDIR(status.st_mode):
             writers = self._arrival.writers(full, status)
@@ -104,9 +103,3 @@ class Removals:
         else:
             os.rmdir(full)
         return ""
-
-
-def _is_as_given(entry: Entry, full: str, status: os.stat_result) -> bool:
-    if matches_stat_version(entry.base, full, status):
-        return True
-    return version_as_sent(full, status, entry.base) == entry.base

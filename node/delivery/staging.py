@@ -15,6 +15,7 @@ from node.contents.filesystem import PART_PREFIX, create_private, write_all
 from node.contents.manifest import BadManifest, Entry, Kind, Manifest
 from node.delivery.syncing import SYNC_EACH_MAX
 from node.disk import discard, start_flushing
+from node.errors import FileChanged, words
 from records.compat import NamedTuple
 
 Pieces = Generator[bytes, None, None]
@@ -23,7 +24,14 @@ Copies = Callable[[str], Iterable[Pieces]]
 
 
 class ContentUnavailable(Exception):
-    """No node has an intact copy of a part of the result."""
+    """No node has an intact copy of a part of the result.
+
+    `changed` is not empty if a delivered file stood for it, and may be its path.
+    """
+
+    def __init__(self, what: str, changed: str = "") -> None:
+        super().__init__(what)
+        self.changed = changed
 
 
 class Staged(NamedTuple):
@@ -54,6 +62,9 @@ class Staging:
     ) -> None:
         self.prefix = prefix_of(name)
         self._copies, self._on_folder = copies, on_folder
+        # Gives a content a path without writing it, and returns whether it could.
+        self.link: Callable[[str, str], bool] = lambda digest, path: False
+        self._changed = ""
         self._folders: set[str] = set()
         self._pending: dict[str, None] = {}  # an ordered set of paths
 
@@ -78,6 +89,8 @@ class Staging:
             discard(path)
             os.symlink(entry.target, path)
             self._pending[path] = None
+        elif entry.is_large and self.link(entry.digest, path):
+            self._pending[path] = None
         elif entry.is_large:
             self.stage_content(entry.digest, path)
         elif not self._write(_inline(manifest, entry), entry.digest, path):
@@ -85,8 +98,9 @@ class Staging:
 
     def stage_content(self, digest: str, path: str) -> None:
         """Write a content, from the first node that has an intact copy."""
+        self._changed = ""
         if not any(self._write(copy, digest, path) for copy in self._copies(digest)):
-            raise ContentUnavailable(digest)
+            raise ContentUnavailable(digest, self._changed)
 
     def placed(self, path: str) -> None:
         """Note that a temporary file has been renamed."""
@@ -102,7 +116,7 @@ class Staging:
         try:
             with closing(pieces), create_temporary(path) as file:
                 written = sha256()
-                for piece in _until_error(pieces):
+                for piece in self._until_error(pieces):
                     written.update(piece)
                     write_all(file.fileno(), piece)
                 if len(self._pending) <= SYNC_EACH_MAX:
@@ -113,6 +127,16 @@ class Staging:
                 os.unlink(path)  # Its room may be enough for the next file.
             raise
         return written.hexdigest() == digest
+
+    def _until_error(self, pieces: Pieces) -> Iterable[bytes]:
+        """Yield what arrives. If the source fails, the digest will not match."""
+        try:
+            yield from pieces
+        except FileChanged as error:
+            self._changed = error.path
+        except (OSError, BadManifest) as error:
+            if words(error) == FileChanged.TEXT:  # Another node says so.
+                self._changed = self._changed or "one of them"
 
 
 def create_temporary(path: str) -> BinaryIO:
@@ -126,9 +150,3 @@ def create_temporary(path: str) -> BinaryIO:
 
 def _inline(manifest: Manifest, entry: Entry) -> Pieces:
     yield from manifest.inline_pieces(entry)
-
-
-def _until_error(pieces: Pieces) -> Iterable[bytes]:
-    """Yield what arrives. If the source fails, the digest will not match."""
-    with suppress(OSError, BadManifest):
-        yield from pieces

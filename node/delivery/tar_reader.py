@@ -25,7 +25,6 @@ from functools import partial
 from itertools import chain
 from typing import IO, TYPE_CHECKING, Iterable, cast
 
-from node.contents.content_store import PIECE_BYTES
 from node.contents.filesystem import (
     PART_PREFIX,
     has_size_and_time,
@@ -42,7 +41,7 @@ from node.delivery.spelling import BACKUP, free_names
 from node.delivery.staging import create_temporary
 from node.delivery.tar_writer import BLOCK_BYTES
 from node.delivery.writers import Writers
-from node.disk import discard
+from node.disk import PIECE_BYTES, discard
 from node.errors import MALFORMED, words
 
 if TYPE_CHECKING:

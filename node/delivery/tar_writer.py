@@ -15,9 +15,9 @@ import os
 import stat
 from typing import Iterator, Mapping, Sequence
 
-from node.contents.content_store import PIECE_BYTES
 from node.contents.filesystem import CHANGED
 from node.contents.protected import Protected
+from node.disk import PIECE_BYTES
 from node.errors import words
 
 BLOCK_BYTES = 512

@@ -86,6 +86,14 @@ class ProcessSurvey:
         """Return whether a refused lease says nothing about a file."""
         return f"{os.major(status.st_dev)}:{os.minor(status.st_dev)}" in self._servers
 
+    def is_written(self, path: str) -> bool:
+        """Return whether a file, or the one behind a link, has any writer."""
+        real = os.path.realpath(path) if os.path.islink(path) else path
+        try:
+            return any(self.writers(real, os.stat(real)))
+        except OSError:
+            return False
+
     def writers(self, path: str, status: os.stat_result) -> Iterator[Writer]:
         """Yield the writers of a file."""
         name = os.path.basename(path)

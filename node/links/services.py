@@ -50,6 +50,8 @@ class Service(str, Enum):
     IDLE = "idle", PilotAccess.SERVES
     # On a ghost: remove some of those contents.
     DISCARD = "discard", PilotAccess.SERVES
+    # On a comrade: say to which of a ghost's contents the bound on kept copies applies.
+    SURPLUS = "surplus", PilotAccess.OPENS
 
     # --- the inputs and results of tasks ----------------------------------------------
 

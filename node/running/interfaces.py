@@ -112,6 +112,7 @@ class Collected(NamedTuple):
     waited_s: float = 0.0  # for the caller's files, at most
     is_untraced: bool = False  # see Detail
     is_covered: bool = False  # likewise
+    whole: tuple[str, ...] | None = None  # likewise
 
 
 class RunWay(Protocol):

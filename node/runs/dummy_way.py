@@ -63,7 +63,10 @@ class DummyWay:
         if received is not None and received.wrote_outside:
             await await_outside(directory, received)
         lay_out = partial(self._lay_out, received)
-        await directory.fill(lay_out, directory.build, received)
+        void = await directory.fill(lay_out, directory.build, received)
+        if void is not None:
+            self._witness.note(void.what, void.kind)
+            return directory.prepared()
         if self._withheld:
             for path in await directory.slot.thread.submit(self._outdated):
                 self._on_denied(CHANGED, child_of(job.index.scope.directory, path))

@@ -89,7 +89,7 @@ class InputLayers:
         # Its own programs would have to be examined; see sentry.py.
         if submitter.runs_files and not way.has_callers_programs:
             return None
-        if job.rewrites_files or job.written:
+        if job.rewrites_files or job.written or job.hides_inputs:
             return None
         layers = cls(directory, job, tasks)
         if len(tasks) == 1 and len(layers._shared().entries) < MANY_PATHS:
@@ -150,6 +150,7 @@ class InputLayers:
             return
         layer.entries = {path: item.entry for path, item in layout.items.items()}
         layer.originals = [each for each in layer.entries.values() if each.audience]
-        lending.lend(layout, self._job, directory.files.contents, lends_all)
+        data = self.tasks[0].needs.data
+        lending.lend(layout, self._job, directory.files.contents, lends_all, data)
         layer.directory.build(layout, directory.is_cancelled)
         layer.directory.release()

@@ -236,6 +236,7 @@ def _with_evidence(ended: Ended, collected: Collected, other_build: str) -> Ende
         waited=round(min(max(collected.waited_s, 0.0), ended.took), 2) or None,
         untraced=collected.is_untraced or None,
         covered=collected.is_covered or None,
+        whole=collected.whole,
         build=other_build or None,
     )
 

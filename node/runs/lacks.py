@@ -6,7 +6,15 @@ from typing import Callable
 
 from node.view import abilities
 from node.view.directory_index import Scope
-from node.view.entries import AWAY, CHANGED, FORBIDDEN, SET_ID, TOO_LARGE, UNFOLLOWED
+from node.view.entries import (
+    AWAY,
+    CHANGED,
+    FORBIDDEN,
+    SET_ID,
+    TOO_LARGE,
+    TOUCHED,
+    UNFOLLOWED,
+)
 from node.view.places import is_within
 from node.workspace.earlier_results import ReceivedResults
 from node.workspace.run_directory import RunDirectory
@@ -15,6 +23,7 @@ from records.record import Record
 from records.ways import Way
 
 EARLIER_RESULTS = "a result of an earlier task"  # a miss that is not a path
+TOUCHES_MAX = 3  # runs of a task that are repeated for a new status of one file
 DELIVERY_LOOK_S = 0.1
 NOT_RECEIVED = (
     "without a full view, it did not see what an earlier task wrote outside the "
@@ -47,6 +56,8 @@ def void_by_denial(
     if why == CHANGED:
         text = f"{shown} has changed since the task was added"
         return Void(_lack_of_version(path, text, record, scope), text)
+    if why == TOUCHED:
+        return void_by_touch(shown, record)
     if why == FORBIDDEN:
         return Void(Lack.VERSION, f"it opens {shown}, which cannot be read")
     if why == SET_ID:
@@ -57,6 +68,13 @@ def void_by_denial(
         UNFOLLOWED: f"{shown} did not answer at the add",
     }
     return Void(Lack.HOME, reasons.get(why, f"it reads {shown}, which is private"))
+
+
+def void_by_touch(shown: str, record: Record) -> Void:
+    """Return the verdict on a run that may have read two versions of an input."""
+    text = f"the status of {shown} changed while it was read"
+    count = sum(run.evidence.void == text for run in record.runs.values())
+    return Void(Lack.SERVER if count < TOUCHES_MAX else Lack.VERSION, text)
 
 
 def _lack_of_answer(path: str, scope: Scope) -> Lack:

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Sequence
 
 from leoronic.inputs.tree import as_task_sees
-from node.running.interfaces import Collected, Finished, Granted, Prepared
+from node.running.interfaces import Collected, Finished, Granted, Prepared, Witness
 from node.runs.interim import LiveFiles
 from node.workspace.run_directory import RunDirectory
 from node.workspace.snapshot import layers_of
@@ -21,7 +21,8 @@ from records.ways import Way
 class PlainWay:
     """The files of one run."""
 
-    def __init__(self, slots: WorkspaceSlots, run: Granted) -> None:
+    def __init__(self, slots: WorkspaceSlots, run: Granted, witness: Witness) -> None:
+        self._witness = witness
         self._directory, self._record = RunDirectory(slots, run, Way.PLAIN), run.record
         self.discard = self._directory.discard
 
@@ -32,7 +33,9 @@ class PlainWay:
         has_inputs = layers_of(needs) or (needs.submitter and needs.submitter.links)
         if received is not None or has_inputs or not directory.slot.workspace.is_empty:
             lay_out = partial(directory.lay_out, received)
-            await directory.fill(lay_out, directory.build, received)
+            void = await directory.fill(lay_out, directory.build, received)
+            if void is not None:
+                self._witness.note(void.what, void.kind)
         return directory.prepared()
 
     def fetching_s(self) -> float:

@@ -10,13 +10,14 @@ from node.contents.manifest import Entry
 from node.running.interfaces import UNMOUNTED, Finished, Granted, Witness
 from node.runs.lacks import void_by_denial
 from node.view.directory_index import Outer, ParentTask
+from node.view.entries import TOUCHED
 from node.view.known_jobs import Amendment, KnownJob
 from node.view.packs.usages import usage_of
 from node.view.view_frames import Head
 from node.view.view_keeper import Admission, ViewKeeper
 from node.view.view_parts import Success
 from node.view.view_process import ENDED, ViewProcess
-from records.checks import flag, real, sequence, string
+from records.checks import flag, mapping, real, sequence, string
 from records.compat import NamedTuple
 from records.ended import Lack, Void
 from records.needs import File
@@ -34,6 +35,7 @@ class Account(NamedTuple):
     is_untraced: bool = False  # see Detail
     is_covered: bool = False  # likewise
     lacks_programs: bool = False  # the trace of their grant does
+    whole: tuple[str, ...] | None = None  # see Detail
 
 
 class Visit:
@@ -53,6 +55,7 @@ class Visit:
             submitter and (submitter.is_tools_only or submitter.is_pool)
         )
         self.is_unsent_result: Callable[[str], bool] = lambda path: False
+        self.in_parts: Mapping[str, Entry] = {}  # the divisible inputs that it lacks
         self.admission: Admission | None = None  # while the server knows this batch
         is_served = self.way is Way.FULL and "caller" in self.grant
         self._usage = usage_of(run.record) if is_served else None
@@ -142,6 +145,7 @@ class Visit:
         """Void the last run, because the caller has not supplied a path."""
         scope, is_unsent = self.job.index.scope, self.is_unsent_result
         kind, what = void_by_denial(why, path, self._record, scope, is_unsent, self.way)
+        self.job.is_outdated |= why == TOUCHED
         self.witness.note(what, kind)
 
     def belongs_to(self, view_key: object) -> bool:
@@ -177,10 +181,17 @@ class Visit:
         assert self.admission is not None
         job, usage = self.admission.request["job"], self._usage
         request = {"do": "end", "job": job, "usage": usage if has_succeeded else None}
-        answer = await self.server.ask(request)
+        answer = await self.server.ask({**request, "in parts": list(self.in_parts)})
         before_s, self._counted_s = self._counted_s, real(answer["waited"])
         self.admission = self.admission._replace(waited_s=self._counted_s)
-        return self._compared(answer, Account(self._counted_s - before_s))
+        account = self._compared(answer, Account(self._counted_s - before_s))
+        if not self.in_parts:
+            return account
+        whole = {self.in_parts[p]: key for p, key in mapping(answer["whole"]).items()}
+        for entry, key in whole.items():
+            if self._files.expects_more(self._record):
+                await self._views.assemble(entry, string(key))
+        return account._replace(whole=tuple(entry.digest for entry in whole))
 
     def _compared(self, answer: Head, account: Account) -> Account:
         """Add whether the grant's trace would do."""

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from functools import partial
 from itertools import islice, takewhile
-from typing import Iterable, Mapping, Sequence
+from typing import Iterable, Sequence
 
 from node import program
 from node.contents.delivery_notes import listed
@@ -30,6 +30,7 @@ from node.runs import view_limits
 from node.runs.input_layers import InputLayers, may_follow
 from node.runs.interim import LiveFiles, OutsidePart
 from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of
+from node.runs.lent_inputs import LentInputs
 from node.runs.staying import Staying
 from node.runs.view_visit import Account, Visit
 from node.view import lending, upper_layers
@@ -77,6 +78,7 @@ class ViewWay:
         self._directory.takes_all_results = EARLIER_RESULTS in misses_of(self._record)
         self._outside = OutsideFiles(views.slots.files.contents)
         self._layers: InputLayers | None = None
+        self._lent: LentInputs | None = None  # once the view is ready
         self._earlier = NO_RESULTS.latest  # the results of earlier tasks
         self._lowers: list[str] = []  # of the directory, the highest first
         self._lower_root = ""
@@ -96,7 +98,10 @@ class ViewWay:
         received = await directory.take(visit.job.index.scope.directory)
         outside = await self._receive_outside(received)
         lay_out = partial(self._lay_out, received)
-        await directory.fill(lay_out, self._build, received, outside)
+        void = await directory.fill(lay_out, self._build, received, outside)
+        if void is not None:
+            self._witness.note(void.what, void.kind)
+            return directory.prepared()
         if visit.admission is None:
             await visit.begin(self._earlier)
         lent = self._layers.lent if self._layers else directory.slot.workspace.lent
@@ -108,7 +113,25 @@ class ViewWay:
         }
         if staying:
             self._staying = await directory.slot.thread.submit(Staying, staying)
-        return self._in_view(task, self._entry(plan, lent))
+        self._lent = LentInputs(
+            directory.files.contents, visit.job, lent, self._lends_all
+        )
+        if any(self._record.needs.data):
+            await self._check_lent(self._lent, string(plan["directory"]))
+        return self._in_view(task, self._entry(plan, self._lent))
+
+    async def _check_lent(self, lent: LentInputs, shown: str) -> None:
+        visit, divisible = self._visit, self._record.needs.data.divisible
+        if not visit.job.is_local:
+            visit.in_parts = {
+                p: e for p, e in lent.unstored.items() if e.digest in divisible
+            }
+        through = f"/proc/{visit.server.pid}/root{shown}"
+        void = await self._directory.slot.thread.submit(
+            lent.begin, self._record, through
+        )
+        if void is not None:
+            self._witness.note(void.what, void.kind)
 
     async def _receive_outside(
         self, received: ReceivedResults | None
@@ -137,7 +160,7 @@ class ViewWay:
         for path, _ in needs.submitter.links if needs.submitter else ():
             layout.drop(path)  # The environment itself is there.
         self._visit.is_unsent_result, self._earlier = layout.is_unsent, layout.earlier
-        lending.lend(layout, job, directory.files.contents, self._lends_all)
+        lending.lend(layout, job, directory.files.contents, self._lends_all, needs.data)
         return layout
 
     @property
@@ -161,17 +184,14 @@ class ViewWay:
         if not self._earlier:
             upper_layers.seal_complete(workspace.path, workspace.placed, index)
 
-    def _entry(self, plan: Head, lent: Mapping[str, Entry]) -> ViewEntry:
+    def _entry(self, plan: Head, lent: LentInputs) -> ViewEntry:
         """Return the steps that mount the view."""
         visit, slot = self._visit, self._directory.slot
         shown, machine = string(plan["directory"]), string(plan["machine"])
         through = f"/proc/{visit.server.pid}/root"
         layers = self._layers.paths if self._layers else []
         self._lowers, self._lower_root = [*layers, through + shown], through + machine
-        store, upper = self._directory.files.contents.folder, slot.workspace.path
-        steps = lending.direct_steps(
-            {} if self._lends_all else lent, store, visit.job.lent
-        )
+        upper, steps = slot.workspace.path, lent.steps()
         steps.append(["overlay", shown, upper, "work", "directory", *layers])
         if machine:
             steps.append(["overlay", machine, "outside", "root-work", "root"])
@@ -261,6 +281,7 @@ class ViewWay:
                 waited_s=share * run.took_s,
                 is_untraced=account.is_untraced,
                 is_covered=account.is_covered,
+                whole=account.whole,
             )
             for run, each in zip(runs, captured)
         ]
@@ -279,6 +300,8 @@ class ViewWay:
         workspace = directory.slot.workspace
         if not run.is_last:
             workspace = workspace.beside(f"{directory.slot.folder}/{run.folder}")
+        if void is None and self._lent is not None and run.is_wanted:
+            void = self._lent.void_of(run.record)
         void, final = void or view_limits.void_by_limit(run, self._way), None
         if void and void.kind is Lack.NO_VIEW and self._is_at_home:
             void = view_limits.as_last_resort(void, run, self._visit.job.index.scope)

@@ -6,6 +6,7 @@
     home/outputs.db  older small outputs (see output_store.py)     archive.py
     home/ballast     space held back for a full disk               writer.py
     home/files       inputs, results, large outputs, by SHA-256    content_store.py
+    home/references.db  the user's files that stand for contents   references.py
     home/damaged-*   what could not be read, set aside             salvage.py
     home/format-1-*  the database as it was before its upgrade     format1_import.py
 
@@ -52,6 +53,9 @@ class StockListener(Protocol):
 
     def on_dropped(self, digest: str) -> None:
         """A content was removed."""
+
+    def on_changed(self, digest: str, name: str) -> None:
+        """The user's file that stood for a content has changed or gone."""
 
     def on_estimated(self, digest: str, estimates: Estimates) -> None:
         """Less than all of a content will have to travel."""
@@ -123,6 +127,12 @@ class Store:
         contents, stock, call_soon = self.contents, core.stock, self._loop.call_soon
         for digest, size in contents.held.items():
             stock.on_stored(digest, size)
+        for digest, size in contents.originals.sizes.items():
+            if size:
+                stock.on_stored(digest, size)
+        contents.on_changed = lambda digest, path: call_soon(
+            partial(stock.on_changed, digest, os.path.basename(path))
+        )
         contents.on_stored = lambda digest, size: call_soon(
             partial(stock.on_stored, digest, size)
         )
@@ -153,7 +163,7 @@ class Store:
 
     def load(self) -> Iterator[str]:
         """Yield every task's record. Read to the end before anything is written."""
-        self._unnamed = set(self.contents.held)
+        self._unnamed = self.contents.known()
         for _, text in database.tasks(self._journal.db):
             if self._unnamed:
                 self._unnamed.difference_update(DIGEST.findall(text))

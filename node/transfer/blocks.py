@@ -16,7 +16,7 @@ import struct
 import zlib
 from typing import BinaryIO, Iterator
 
-from node.contents.content_store import PIECE_BYTES
+from node.disk import PIECE_BYTES
 from records.compat import NamedTuple
 
 PLAIN = 0  # the bytes themselves

@@ -77,7 +77,7 @@ class Sweeper:
     async def _sweep(self, sweeps: dict[str, int]) -> float:
         """Sweep this node and its ghosts; return how long the records took to read."""
         store, began = self._store, clock()
-        released, idle = set(sweeps), set(store.contents.held)
+        released, idle = set(sweeps), store.contents.known()
         answers = {}
         for ghost in list(self._ghosts()):
             answers[ghost] = await self._streams.ask(ghost, Service.IDLE, ANSWER_S)
@@ -112,12 +112,12 @@ def serve_sweeps(loop: Loop, streams: Streams, store: Store) -> None:
     contents = store.contents
 
     async def idle(stream: Stream) -> Fields:
-        unneeded = contents.unneeded()
-        needed = set(contents.held) - unneeded
+        unneeded = contents.known() - contents.needed()
+        needed = contents.known() - unneeded
         return {"digests": list(unneeded), "needed": list(needed), "at": clock()}
 
     async def discard(stream: Stream, digests: list[str], at: float) -> Fields:
-        unneeded = contents.unneeded().intersection(digests)
+        unneeded = contents.known().intersection(digests) - contents.needed()
         await loop.in_thread(contents.drop, unneeded, at)
         return {"ok": True}
 

@@ -77,7 +77,9 @@ class Download:
         try:
             with ExitStack() as stack:
                 base = open_base(contents, self.base, stack)
-                part = stack.enter_context(contents.part(self.size, self.is_spare))
+                part = stack.enter_context(
+                    contents.part(self.size, self.is_spare, self.digest)
+                )
                 self._part = part
                 for piece in pieces:
                     for block in reader.feed(piece):
@@ -136,6 +138,9 @@ class Download:
 def open_base(contents: ContentStore, base: str, stack: ExitStack) -> BinaryIO | None:
     """In a thread: open a base if it is here. It stays whole even if it is evicted."""
     try:
+        if base not in contents.held and contents.originals.has(base):
+            # It needs no check, since the digest of the result proves it.
+            return stack.enter_context(contents.originals.opened(base))[0]
         return stack.enter_context(open(contents.path(base), "rb", 0)) if base else None
     except OSError:
         return None

@@ -14,10 +14,14 @@ from functools import partial
 from typing import BinaryIO, Iterator, Sequence
 
 from node.contents.content_store import SMALL_OUTPUT_BYTES, ContentStore
+from node.contents.references import Reference
 from node.contents.versions import Version, note_version, stamp_of, versions_of
+from node.transfer.blocks import BLOCK_BYTES
 from node.transfer.differences import PROBES, Differ
 from node.transfer.packing import packed_share, sample_of
 from records.estimates import BASES_MAX, Estimate
+
+TYPES_MAX = 8  # of files in place; each sample costs a seek
 
 
 def introduce(
@@ -43,6 +47,27 @@ def introduce(
         estimates = tuple(_estimates(contents, file, bases[:BASES_MAX]))
         if estimates:
             contents.on_estimated(digest, estimates)
+
+
+def introduce_in_place(contents: ContentStore, files: Sequence[Reference]) -> None:
+    """Report the estimates for files in place, from one of each common type."""
+    shares: dict[str, float] = {}  # by extension
+    for each in files:
+        extension = os.path.splitext(each.path)[1].rstrip("0123456789")
+        if extension not in shares and len(shares) < TYPES_MAX:
+            shares[extension] = 1.0
+            with suppress(OSError), contents.opened(each.digest) as file:
+                shares[extension] = _share_of_a_block(file, each.size)
+        size = round(each.size * shares.get(extension, 1.0))
+        if size < each.size:
+            contents.on_estimated(each.digest, (Estimate(size, ""),))
+
+
+def _share_of_a_block(file: BinaryIO, size: int) -> float:
+    """Blocks are compressed one by one, so repetitions among them save nothing."""
+    length = min(size, BLOCK_BYTES)
+    data = os.pread(file.fileno(), length, (size - length) // 2)
+    return packed_share(sample_of(lambda n, at: data[at : at + n], len(data)))
 
 
 def _estimates(

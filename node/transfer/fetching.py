@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import errno
 from collections import deque
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Awaitable, Iterable, Sequence
@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Awaitable, Iterable, Sequence
 from net import Fields
 from node import wire
 from node.contents.content_store import SMALL_OUTPUT_BYTES, digest_of
-from node.errors import words
+from node.errors import FileChanged, words
 from node.futures import spawn
 from node.links.services import Service
 from node.links.streams import Streams
@@ -35,6 +35,7 @@ from node.transfer.downloads import ABANDONED, Download, yielding
 from node.transfer.packed_copies import PackedCopy
 from node.transfer.serving import MISSING, ContentServer, Found
 from records.compat import NamedTuple, Protocol
+from records.digests import is_in_place
 
 if TYPE_CHECKING:
     from node.links.ghost_links import Detour
@@ -125,6 +126,8 @@ class Transfers:
         self.server.on_sent = core.stock.on_sent
         store.contents.shed_packed = self.server.drop_packed
         self.recent: deque[Download] = deque(maxlen=RECENT_MAX)
+        # The contents whose source has lately said that the user's file has changed.
+        self.changed: deque[str] = deque(maxlen=RECENT_MAX)
         self._loop, self._streams = loop, streams
         self._store, self._owner, self._core = store, owner, core
         self._downloads = self.server.downloads
@@ -198,7 +201,8 @@ class Transfers:
     # --- the lines of wanted contents -------------------------------------------------
 
     def _enqueue(self, wanted: Wanted) -> None:
-        line = self._small if wanted.size <= SMALL_OUTPUT_BYTES else self._large
+        is_small = wanted.size <= SMALL_OUTPUT_BYTES and not is_in_place(wanted.digest)
+        line = self._small if is_small else self._large
         line.waiting[wanted] = None
         if line.workers < COMING_MAX:
             line.workers += 1
@@ -248,6 +252,9 @@ class Transfers:
             return found
         contents = self._store.contents
         contents.mark_used(digest, is_fresh=is_file)
+        if digest not in contents.held and contents.originals.has(digest):
+            with suppress(OSError):
+                await self._loop.in_thread(contents.restore, digest)
         if await self._get_large(wanted, is_awaited=True):
             return contents.path(digest)
         return None
@@ -307,6 +314,8 @@ class Transfers:
         del self._downloads[digest]
         if not error:
             self.server.keep_packed(digest, download.packed)
+        if error == FileChanged.TEXT:
+            self.changed.append(digest)
         if error and download in self.recent:
             self.recent.remove(download)
         if error not in ("", MISSING, ABANDONED):

@@ -23,7 +23,7 @@ from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Loop, Thread
 from node.store import Store
-from node.transfer.blocks import Block
+from node.transfer.blocks import Block, plain
 from node.transfer.downloads import SPARE_WINDOW_BYTES, Download, open_base, yielding
 from node.transfer.packed_copies import PackedCopy
 from node.transfer.packing import Upload, pack_all
@@ -131,6 +131,9 @@ class ContentServer:
                 packed = self._packed.get(digest, packed)
                 self.keep_packed(digest, packed)
                 return self._read(request, packed, None)
+            originals = self._store.contents.originals
+            if await self._store.disk.submit(originals.knows, digest):
+                return map(plain, originals.pieces(digest))
             if not request.is_coming:
                 return None  # Two nodes that ask each other must not both wait.
             download = self.downloads.get(digest, download)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 
-from node.software.mounts import forgets_inodes
+from node.disk import forgets_inodes
 from node.view import places
 from node.view.added_names import TOP, NamesByFolder
 from node.view.directory_index import DirectoryIndex

@@ -87,16 +87,20 @@ class ChunkCache:
         disk = os.statvfs(self._state)
         return disk.f_bavail * disk.f_frsize
 
-    def trim(self, free_bytes: int = FREE_BYTES_MIN) -> None:
-        """Evict chunks until the cache is within its bound, and this much is free."""
-        self._written, files = 0, []
+    def trim(self, free_bytes: int = FREE_BYTES_MIN, most: int | None = None) -> int:
+        """Evict chunks until this much is free, and at `most` so much is left.
+
+        Returns the size of those that are left.
+        """
+        self._written, files, total = 0, [], 0
         with suppress(OSError):
             for each in list(os.scandir(self._folder)):
                 with suppress(FileNotFoundError):
                     status = each.stat()
                     files.append((status.st_mtime, status.st_blocks * 512, each.path))
-            disk = os.statvfs(self._folder)
-            most = min(CACHE_BYTES_MAX, disk.f_blocks * disk.f_frsize // 8)
+            if most is None:
+                disk = os.statvfs(self._folder)
+                most = min(CACHE_BYTES_MAX, disk.f_blocks * disk.f_frsize // 8)
             total = sum(size for _, size, _ in files)
             excess = max(total - most, free_bytes - self._free())
             for _, size, path in sorted(files):
@@ -105,3 +109,5 @@ class ChunkCache:
                 with suppress(FileNotFoundError):
                     os.unlink(path)
                 excess -= size
+                total -= size
+        return total

@@ -83,15 +83,17 @@ def overlay(lower: str, upper: str, work: str, point: str, *between: str) -> Non
         pass  # Another kernel may have other folders.
 
 
-def _lend(held: list[int], point: str, store: str, *files: str) -> list[str]:
-    """Mount stored contents under other names, and return the layers that this made.
+def _lend(held: list[int], point: str, folder: str, *files: str) -> list[str]:
+    """Mount files of a folder under other names, and return the layers that this made.
 
+    `files` has two words for each: its path in the folder, and how it is to appear.
     Opening each proves that it works, and protects it from removal while it is `held`.
     """
     try:
         call("mount", "leoronic", point, "tmpfs", 0, "mode=700")
-        paths = [_make_reference(point, *file.split(" ", 4)) for file in files]
-        _mount_overlay(REFERENCES, (point, store), point)
+        pairs = zip(files[::2], files[1::2])
+        paths = [_make_reference(point, at, *look.split(" ", 3)) for at, look in pairs]
+        _mount_overlay(REFERENCES, (point, folder), point)
         for path in paths:
             held.append(os.open(path, os.O_RDONLY))
     except OSError:  # The server supplies the same bytes.
@@ -102,14 +104,14 @@ def _lend(held: list[int], point: str, store: str, *files: str) -> list[str]:
 
 
 def _make_reference(
-    top: str, digest: str, size: str, mode: str, time_ns: str, name: str
+    top: str, source: str, size: str, mode: str, time_ns: str, name: str
 ) -> str:
     path = f"{top}/{name}"
     os.makedirs(os.path.dirname(path), exist_ok=True)
     os.mknod(path)
     os.truncate(path, int(size))
     os.setxattr(path, "user.overlay.metacopy", b"")
-    os.setxattr(path, "user.overlay.redirect", b"/" + digest.encode())
+    os.setxattr(path, "user.overlay.redirect", b"/" + os.fsencode(source))
     os.utime(path, ns=(time.time_ns(), int(time_ns)))
     os.chmod(path, int(mode))
     return path
@@ -155,7 +157,15 @@ def _take_steps(steps: list[list[str]], held: list[int]) -> None:
     for verb, *paths in steps:
         if verb == "overlay":
             _empty(paths[2])  # A volatile overlay leaves a mark against another mount.
-            overlay(*paths[:4], *lent, *paths[4:])
+            try:
+                overlay(*paths[:4], *lent, *paths[4:])
+            except OSError:
+                if not lent:
+                    raise
+                _empty(
+                    paths[2]
+                )  # Lent files on a stacked file system are one too deep.
+                overlay(*paths)
             lent = []
         elif verb == "lend":
             lent = _lend(held, *paths)

@@ -15,11 +15,13 @@ from records.compat import NamedTuple
 CHUNK_BYTES = 128 << 10  # of a file; the kernel reads this much at a time
 EXPANDED_BYTES_MAX = 64 << 20  # of a listing: about 500,000 names
 OWN_BYTES_MAX = 256 << 20  # ... if this machine has made it
+AT_CALLER = -1  # in place of an offset, for a lent input that the store lacks
 SIGNED_MAX, UNSIGNED_MAX = 2**63 - 1, 2**64 - 1
 
 # Why a caller does not answer a request.
 WITHHELD = "withheld"
 CHANGED = "changed"  # It is no longer as it was at the add.
+TOUCHED = "touched"  # Its status has changed, and too much is read to compare it.
 FORBIDDEN = "forbidden"  # The caller may not read it either.
 SET_ID = "set-id"  # Such a program cannot work in a view; see privileged.py.
 TOO_LARGE = "too large"  # The server says this of a listing.

@@ -131,6 +131,9 @@ def _read(
 
     if request.get("is_small"):  # a guess, which --resume must not count
         asker = asker._replace(job="")
+    if request.get("input"):  # --resume compares those for each task.
+        asker = asker._replace(job="", input=DIGEST(request["input"]))
+        source.check_input(asker.input, path)
     try:
         chunks = source.read(asker, path, row, wanted, claim)
     except Denied as denial:
@@ -139,7 +142,8 @@ def _read(
             raise
         return join_message({"denied": denial.why, "path": path, "now": now})
     sizes = [(number, len(data)) for number, data in chunks.items()]
-    stays = asker.is_at_home and bool(chunks) and source.is_withheld(asker, path, row)
+    stays = asker.is_at_home and bool(chunks)
+    stays = stays and (bool(asker.input) or source.is_withheld(asker, path, row))
     fields = {"sizes": sizes, "referred": list(referred.items()), "stays": stays}
     return join_message(fields, b"".join(chunks.values()))
 

@@ -27,7 +27,7 @@ from leoronic.inputs.remote_mounts import RemoteMounts
 from leoronic.inputs.small_files import ignore_rules
 from leoronic.inputs.tree import Tree, real_path, view_root
 from node.contents.content_store import ContentStore
-from node.errors import InputError
+from node.errors import FileChanged, InputError
 from node.view import entries, indexing, places
 from node.view.added_inodes import AddedInodes
 from node.view.added_names import AddedNames, is_ours
@@ -63,6 +63,7 @@ class Asker(NamedTuple):
     job: str  # its label
     since_ns: int  # when it was added; 0 if other tasks may prepare files for it
     is_at_home: bool  # the caller's own node asks, so nothing is withheld
+    input: str = ""  # the digest of the file that it reads, if its task was sent that
 
 
 class SourceSite(NamedTuple):
@@ -357,6 +358,14 @@ class FileSource:
         with self._opened(asker, path, row) as fd:
             return checksum_of(fd, spans)
 
+    def check_input(self, digest: str, path: str) -> None:
+        """Raise Denied unless an input is stored, or is in place as it was added."""
+        if digest not in self._site.contents.held:
+            try:
+                self._site.contents.originals.locate(digest)
+            except (FileChanged, FileNotFoundError):
+                raise Denied(CHANGED, path) from None
+
     def successor(self, path: str, row: FileRow) -> FileRow:
         """Return the version that may stand for one that is gone; or else that one.
 
@@ -473,6 +482,10 @@ class FileSource:
 
     @contextmanager
     def _opened(self, asker: Asker, path: str, row: FileRow) -> Iterator[int]:
+        if asker.input and asker.input in self._site.contents.held:
+            with open(self._site.contents.path(asker.input), "rb", 0) as file:
+                yield file.fileno()
+            return
         source = self._locate(asker, path, row)
         try:
             fd = os.open(source, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)

@@ -22,8 +22,9 @@ from leoronic.inputs.small_files import ignore_rules
 from leoronic.inputs.tree import Tree, join, real_path, view_root
 from node.contents import sqlite_files
 from node.contents.filesystem import write_all
+from node.disk import forgets_inodes
 from node.software.likeness import place_of
-from node.software.mounts import forgets_inodes, mount_sources
+from node.software.mounts import mount_sources
 from node.view import places
 from node.view.added_names import TOP, AddedNames, is_ours, read_names
 from node.view.directory_index import DirectoryIndex, Outer, Scope

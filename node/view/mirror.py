@@ -97,6 +97,7 @@ class Mirror:
         self.read_files: dict[str, FileRow] = {}
         self.own_files: dict[str, bytes] = {}  # the node's, in place of the caller's
         self.lent: dict[str, tuple[str, int]] = {}  # where the store has some files
+        self.inputs: dict[str, str] = {}  # the digests of lent files that it lacks
         # By huge or withheld folder: how many more names are looked up one by one.
         self._lookups_left: dict[str, int] = {}
         self._examining: dict[str, int] = {}  # by folder: the size of the next batch
@@ -333,6 +334,8 @@ class Mirror:
                 if len(data) == end - offset:
                     return data
         row = self._successors.get(path, row)
+        if self.supply.is_local or path in self.inputs:
+            self._ask_first(path, row)
         data = (
             self._read_directly(path, row, offset, end) if self.supply.is_local else b""
         )
@@ -343,9 +346,13 @@ class Mirror:
             self._served[path].add(offset, data)
         return data
 
+    def served_bytes(self, path: str) -> int:
+        """Return how much of a data file the kernel has asked for."""
+        return self._served[path].size
+
     def _note_read(self, path: str, row: FileRow) -> None:
         self.read_files[path] = row
-        if path not in self._reported:
+        if path not in self._reported and path not in self.inputs:
             self._unreported[path] = row
 
     def packed(self, path: str, row: FileRow) -> Iterator[tuple[int, bytes]]:
@@ -418,7 +425,7 @@ class Mirror:
             request = {"ask": "check", "looked_up": [], "listed": [], "read": read}
             self.supply.ask(request, lambda head, body: None)
 
-    def _read_directly(self, path: str, row: FileRow, offset: int, end: int) -> bytes:
+    def _ask_first(self, path: str, row: FileRow) -> None:
         if path not in self.read_files:  # The caller decides, and takes a note.
             name = entries.version_key(path, row)
             if name in self._denied:
@@ -427,6 +434,8 @@ class Mirror:
                 if name not in self._asked:
                     self._ask_for(path, row, [])
                 raise Unanswered
+
+    def _read_directly(self, path: str, row: FileRow, offset: int, end: int) -> bytes:
         try:
             with open(path, "rb", 0) as file:
                 data = os.pread(file.fileno(), end - offset, offset)
@@ -549,6 +558,7 @@ class Mirror:
             "row": row,
             "chunks": list(own.items()),
             "is_small": is_guess,
+            "input": self.inputs.get(path, ""),
         }
         finish = partial(self._on_chunks, path, key, own, names)
 
@@ -557,7 +567,7 @@ class Mirror:
                 return finish(head, body)
             retry = partial(self._asked.difference_update, names)
             now = entries.parse_row(head["now"])
-            self._adopt(path, row, now, retry, refuse=partial(finish, head, body))
+            self._adopt(path, row, now, retry, lambda why: finish({"denied": why}, b""))
 
         self.supply.ask(request, on_answer)
 
@@ -567,7 +577,7 @@ class Mirror:
         old: FileRow,
         new: FileRow,
         retry: Callable[[], None],
-        refuse: Callable[[], None],
+        refuse: Callable[[str], None],
     ) -> None:
         """Go on with a later version, if it agrees with all that the kernel knows."""
         served = self._served.get(path)
@@ -584,19 +594,19 @@ class Mirror:
             elif served.is_known and head.get("sum") == served.checksum:
                 accept()
             else:
-                refuse()
+                refuse(entries.CHANGED)
 
         if self._successors.get(path, old) != old:  # An earlier answer has done it.
             retry()
         elif path in self.lent or (path in self.seen and not new.has_contents_of(old)):
-            refuse()
+            refuse(entries.CHANGED)
         elif path not in self.read_files:
             accept()
         elif served is not None and served.is_known:
             request = {"ask": "sum", "path": path, "row": new, "spans": served.spans}
             self.supply.ask(request, on_sum)
         else:
-            refuse()
+            refuse(entries.TOUCHED if path in self.inputs else entries.CHANGED)
 
     def _on_chunks(
         self,

@@ -67,6 +67,8 @@ class Coverage:
             return
         self._compared[mirror] = now
         for path, row in islice(mirror.read_files.items(), read, None):
+            if path in mirror.inputs:  # These are copied by plan.
+                continue
             key, is_data = (
                 entries.version_key(path, row),
                 not self._scope.is_program(path),
@@ -118,7 +120,10 @@ class Tracing:
 
     def _plan(self) -> None:
         read = (
-            Traced(m, *each) for m in self._mirrors for each in m.read_files.items()
+            Traced(m, *each)
+            for m in self._mirrors
+            for each in m.read_files.items()
+            if each[0] not in m.inputs
         )
         program_bytes = data_bytes = 0
         self._files = []

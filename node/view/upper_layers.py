@@ -15,7 +15,7 @@ from typing import Collection, Container, Iterator, Mapping, Sequence
 from node.contents import git_index
 from node.contents.content_store import digest_of_all, pieces_of
 from node.contents.filesystem import Signature, remove_tree, status_of
-from node.contents.manifest import Entry, InodeFate, Kind, stat_version
+from node.contents.manifest import Entry, InodeFate, Kind, Reach, stat_version
 from node.contents.repositories import is_store
 from node.view.directory_index import DirectoryIndex, Scope
 from node.view.outside_writes import OutsideWrites
@@ -109,6 +109,18 @@ class DirectoryLayer:
                 elif len(files) == 1:
                     inode = InodeFate.SAME
             self.beneath[path] = self.beneath[path]._replace(inode=inode)
+            if self.beneath[path].entry.stands_in:
+                self._trace_stand_in(path, inode)
+
+    def _trace_stand_in(self, path: str, inode: InodeFate) -> None:
+        """Decide whether a write has gone through a link. A doubt means a backup."""
+        placed, now = self.beneath[path], status_of(f"{self._upper}/{path}")
+        if now is None or not stat.S_ISREG(now.st_mode) or inode is InodeFate.NEW:
+            return
+        entry, look = placed.entry, placed.signature._replace(inode=now.st_ino)
+        if inode is InodeFate.UNKNOWN and entry.reach is Reach.NAMED:
+            entry = entry._replace(reach=Reach.POSSIBLE)
+        self.beneath[path] = placed._replace(entry=entry, signature=look)
 
     def _below(self, path: str) -> tuple[str, os.stat_result] | None:
         """Return where a path is in the lower layers, and its status."""
@@ -189,7 +201,7 @@ class DirectoryLayer:
         if now and kind is Kind.FILE and git_index.is_index(path):
             entry = entry._replace(listing=git_index.listing_at(lower))
         look = Signature(before.st_mode, inode, before.st_size, before.st_mtime_ns, 0)
-        self.beneath[path] = Placed(entry, look)
+        self.beneath[path] = Placed(entry, look, lower=lower)
 
 
 class OutsideLayer:

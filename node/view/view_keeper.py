@@ -6,15 +6,19 @@ A node imports this module when it first needs a view, or is asked for a file.
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Callable
 
+from node.contents.manifest import Entry
 from node.futures import LoopFuture, spawn
 from node.running import processes
 from node.running.interfaces import Witness
 from node.view import abilities
 from node.view.caller_link import NO_ANSWER, CallerLink, JobClaim
+from node.view.chunk_cache import ChunkCache, inflate
 from node.view.directory_index import DirectoryIndex, ParentTask, read_index
+from node.view.entries import CHUNK_BYTES
 from node.view.file_service import HOME, FileService
 from node.view.known_jobs import KnownJob
 from node.view.packs.usages import Usage, usage_of
@@ -173,7 +177,7 @@ class ViewKeeper:
         self.service = FileService(
             parts.loop, parts.site, self._find_index, parts.config.view, parts.outlook
         )
-        self._jobs: dict[tuple[str, str, int, int], KnownJob] = {}
+        self._jobs: dict[tuple[str, str, int, int, int], KnownJob] = {}
         self._latest_index: tuple[str, DirectoryIndex | None] = ("", None)
         self._views: dict[object, CallersView] = {}  # by caller and ids
         self._view_of: dict[Tenant, CallersView] = {}
@@ -182,6 +186,20 @@ class ViewKeeper:
         """Get a content into the store, as fresh; return whether that worked."""
         found = await self._parts.transfers.find(file.digest, file.size, node, True)
         return found is not None
+
+    async def assemble(self, entry: Entry, version: str) -> None:
+        """Store a file of which the cache has every chunk, so that it travels once."""
+        cache, contents = ChunkCache(self._parts.config.home), self._parts.site.contents
+        numbers = range(-(-entry.size // CHUNK_BYTES))
+
+        def store() -> None:
+            has_all = all(cache.has(f"{version}.{n}") for n in numbers)
+            if has_all and not contents.lacks(2 * entry.size):
+                pieces = (inflate(cache.stored(f"{version}.{n}")) for n in numbers)
+                contents.keep_as(entry.digest, pieces, entry.size)
+
+        with suppress(OSError):  # The leader then orders a copy, if one fits.
+            await self._loop.in_thread(store)
 
     async def _find_index(self, digest: str, size: int) -> None:
         if digest not in self._parts.site.contents.held:
@@ -195,7 +213,11 @@ class ViewKeeper:
         assert file is not None and submitter is not None
         # A task that waits for others may well need what those have written.
         since_ns = 0 if needs.queue_conditions else submitter.listed_us * 1000
-        key = file.digest, record.label, submitter.listed_us, since_ns
+        # A view must not mix the parts of a file with a copy that has arrived since.
+        copies = sum(each in parts.site.contents.held for each in needs.data.divisible)
+        key = file.digest, record.label, submitter.listed_us, since_ns, copies
+        if key in self._jobs and self._jobs[key].is_outdated:
+            del self._jobs[key]
         if key not in self._jobs:
             self._forget_finished()
             digest, index = self._latest_index

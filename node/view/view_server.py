@@ -32,7 +32,7 @@ import sys
 from contextlib import suppress
 from functools import lru_cache, partial
 from itertools import count
-from typing import Callable, Mapping
+from typing import Callable, Iterable, Mapping
 
 from node.contents.filesystem import remove_tree
 from node.version import VERSION
@@ -56,6 +56,8 @@ LOOK_S = 0.02
 RECEIVE_BYTES = 1 << 18
 IDLE_JOBS_MAX = 4  # whose mirrors are kept
 SYSTEM_PATH = "/usr/bin", "/usr/sbin", "/bin", "/sbin"
+# A file is worth a copy if one run reads so much of it, or if all runs together do.
+MOSTLY, AGAIN = 0.7, 1.5
 CHECKED_MAX = 5000  # paths; a new mirror is quicker than a check of more
 
 _index_at = lru_cache(maxsize=1)(read_index)  # The calls of a loop have the same one.
@@ -81,6 +83,8 @@ class ViewJob:
         self.coverage = Coverage(index.scope)
         self.tracing: Tracing | None = None
         self.runs = self.successes = 0
+        # The bytes of inputs that were served until the last run's end; None: reported.
+        self._served: dict[str, int | None] = {}
         self.is_cold = True  # The kernel has cached nothing for an earlier job.
         self.is_stale = False  # A file has changed, so a next run starts anew.
         self.outdated: set[Mirror] = set()  # in which a program has changed
@@ -96,7 +100,23 @@ class ViewJob:
         for path, place in stored.items():
             full = places.child_of(self.index.scope.directory, path)
             file, offset = sequence(place)
-            self.mirrors[0].lent[full] = string(file), entries.whole(offset)
+            if offset == entries.AT_CALLER:
+                self.mirrors[0].inputs[full] = string(file)
+            else:
+                self.mirrors[0].lent[full] = string(file), entries.whole(offset)
+
+    def mostly_read(self, paths: Iterable[object]) -> dict[str, str]:
+        """Return those of some inputs that are worth a copy, with their versions."""
+        mirror, top, found = self.mirrors[0], self.index.scope.directory, {}
+        for path in map(string, paths):
+            full = places.child_of(top, path)
+            row, before = mirror.read_files.get(full), self._served.get(path, 0)
+            if row is None or before is None:
+                continue
+            size = self._served[path] = mirror.served_bytes(full)
+            if size - before > MOSTLY * row.size or size > AGAIN * row.size:
+                found[path], self._served[path] = entries.version_key(full, row), None
+        return found
 
     def expect(self, usage: str, folders: set[str]) -> None:
         """Ask for the listings that its programs will probably need."""
@@ -293,7 +313,10 @@ class ViewServer:
         trace = job and job.supply.trace and job.supply.trace.path
         data = job is not None and job.coverage.has_read_data
         coverage = {"gaps": gaps, "in": trace, "has_read_data": data}
-        self._send({"id": head["id"], "waited": self._waited_s, **coverage})
+        whole = job.mostly_read(sequence(head.get("in parts", []))) if job else {}
+        self._send(
+            {"id": head["id"], "waited": self._waited_s, "whole": whole, **coverage}
+        )
 
     def _trace(self, key: str, head: Head) -> None:
         job = self._jobs.get(key)

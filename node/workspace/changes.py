@@ -35,6 +35,7 @@ from node.errors import words
 from node.workspace.inodes import compare_inode
 from node.workspace.stand_ins import StandIns
 from records.compat import NamedTuple
+from records.digests import is_in_place
 
 KINDS = {stat.S_IFREG: Kind.FILE, stat.S_IFDIR: Kind.DIRECTORY, stat.S_IFLNK: Kind.LINK}
 
@@ -48,6 +49,7 @@ class Placed(NamedTuple):
     inode: InodeFate | None = (
         None  # for a file of a view's lower layer: what became of it
     )
+    lower: str = ""  # ... and where that layer has it
 
 
 class Changes(NamedTuple):
@@ -69,6 +71,7 @@ class Baseline(NamedTuple):
     time_ns: int  # by the file system's clock
     has_modes: bool  # FAT and some file servers do not store them
     stand_ins: StandIns
+    read: Callable[[str], Iterator[bytes]]  # a content, by its digest
     dummies: Container[str] = ()  # unused, or the run would be void
     lent: Iterable[Entry] = ()  # further inputs, of which results may be copies
     is_live: bool = False  # The run goes on, so nothing in it may be changed.
@@ -82,7 +85,7 @@ class Comparison:
         self._group = -1  # of the workspace, and so of new files in it
         self._placed, self._started_ns, self._has_modes, self._stand_ins = start[:4]
         self._dummies, self._lent = start.dummies, start.lent
-        self._is_live = start.is_live
+        self._is_live, self._read = start.is_live, start.read
         self._untouched: set[str] = set()  # files whose signatures prove that
         self._below_replaced: set[str] = set()  # paths in stand-ins that are gone
 
@@ -276,7 +279,15 @@ class Comparison:
             return os.readlink(full) == placed.entry.target
         if (now.size, now.modified_ns) != (before.size, before.modified_ns):
             return False
-        return digest_of_all(pieces_of(full)) == placed.entry.digest
+        return digest_of_all(pieces_of(full)) == self._hash_of(placed)
+
+    def _hash_of(self, placed: Placed) -> str:
+        digest = placed.entry.digest
+        if not is_in_place(digest):
+            return digest
+        return digest_of_all(
+            pieces_of(placed.lower) if placed.lower else self._read(digest)
+        )
 
     def _full(self, path: str) -> str:
         return f"{self._top}/{path}"

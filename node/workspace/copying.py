@@ -21,10 +21,8 @@ CANNOT_SENDFILE = (errno.EINVAL, errno.ENOSYS)  # on some FUSE file systems
 def copy_content(
     contents: ContentStore, file: File, fd: int, is_cancelled: Callable[[], bool]
 ) -> None:
-    """Copy a stored file to an open one: by reflink where the file system has them."""
-    source = contents.path(file.digest)
-    contents.touch(file.digest)
-    with open(source, "rb", 0) as stored:
+    """Copy a content to an open file: by reflink where the file system has them."""
+    with contents.opened(file.digest) as stored:
         if os.fstat(stored.fileno()).st_size != file.size:
             raise ValueError(f"the stored copy of {file.name} is damaged")
         with suppress(OSError):

@@ -15,7 +15,8 @@ from typing import Callable, Sequence
 
 from net import Fields
 from node.contents.content_store import SMALL_OUTPUT_BYTES
-from node.contents.manifest import NUMBER_MAX, Manifest, Source
+from node.contents.manifest import NUMBER_MAX, Entry, Manifest, Source
+from node.errors import FileChanged
 from node.legacy.format4 import result_of_full_view
 from node.links.services import Service
 from node.links.streams import Stream, Streams
@@ -126,7 +127,7 @@ class EarlierResults:
         for each in others:
             known.update(each.manifests)
         sources = {
-            link.digest: await self._fetch(link, link.digest, link.size, is_file=False)
+            link.digest: await self._fetch(link)
             for link in links
             if link.digest not in known
         }
@@ -149,18 +150,22 @@ class EarlierResults:
         self._received.clear()
         self._answers.clear()
 
-    async def large_file(self, link: ResultLocation, digest: str, size: int) -> None:
-        """Fetch a large file of a result into the store. Raises OSError."""
-        await self._fetch(link, digest, size, is_file=True)
+    async def large_file(self, entry: Entry, node: str) -> None:
+        """Fetch a file into the store, from a node if possible. Raises OSError."""
+        transfers = self._transfers
+        while entry.digest in transfers.changed:
+            transfers.changed.remove(entry.digest)
+        if await transfers.find(entry.digest, entry.size, node, True) is None:
+            if entry.digest in transfers.changed:
+                raise FileChanged(entry.digest, entry.path)
+            raise OSError(f"{entry.path} could not be fetched")
 
-    async def _fetch(
-        self, link: ResultLocation, digest: str, size: int, is_file: bool
-    ) -> Source:
-        found = await self._transfers.find(digest, size, link.worker, is_file)
+    async def _fetch(self, link: ResultLocation) -> Source:
+        found = await self._transfers.find(link.digest, link.size, link.worker)
         if found is not None:
             return found
         # A large content may only have failed to fit here. The core knows who has it.
-        if not is_file and size <= SMALL_OUTPUT_BYTES:
+        if link.size <= SMALL_OUTPUT_BYTES:
             await self._report_lost(link)
         raise OSError("a result of an earlier task could not be fetched")
 

@@ -192,14 +192,17 @@ class Layout:
             self.notes.append(f"it did not get {listed(refused)}: {why}")
 
     def _is_newer(self, writes: Sequence[EarlierWrite], added_ns: int) -> bool:
-        """Return whether the user edited an input after the last result for it."""
+        """Return whether an input is at least as new as the last result for it."""
         own = self.items[writes[-1].item.entry.path].entry
+        if own.base and own.base == writes[-1].item.entry.version:
+            return True  # It is that very result, which need not be fetched again.
         is_later = writes[-1].result.newer_from_ns < own.time_ns <= added_ns
         if not is_later or own.kind is Kind.DIRECTORY:
             return False
         results = (write.item.entry for write in reversed(writes))
         # A delivered result has a late time, too.
-        return not any(own.version in (each.version, each.base) for each in results)
+        versions = {own.version, own.base} - {""}
+        return all(versions.isdisjoint((each.version, each.base)) for each in results)
 
     def _put(self, item: Item) -> None:
         entry, manifest = item

@@ -1,8 +1,9 @@
 """Capturing a run's result: its changes become a manifest and contents in the store.
 
 Large files move into the store by renaming where that is possible. If the state disk
-has no room for one, it stays on the working disk under a hidden name, and the store
-gets a link to it: a result is never lost, or made again, for lack of room in the store.
+has no room for one, or would not keep it, it stays on the working disk under a hidden
+name, and the store gets a link to it. A result is never lost, or made again, for lack
+of room in the store.
 
 A link to an absolute path inside a plain workspace becomes a relative link. No name
 decides where a result goes: one that is called like Leoronic's own files, such as
@@ -157,7 +158,12 @@ class ResultCapture:
         try:
             if is_same_disk and status.st_nlink == 1 and status.st_uid == os.geteuid():
                 return self._move(full)
-            return self._contents.keep(pieces_of(full), status.st_size)
+            if (
+                is_same_disk
+                or status.st_nlink > 1
+                or status.st_size <= self._contents.kept_bytes_max()
+            ):
+                return self._contents.keep(pieces_of(full), status.st_size)
         except OSError as error:
             if error.errno not in NO_ROOM:
                 raise

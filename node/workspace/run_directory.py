@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from typing import Callable, Iterable, TypeVar
 
 import conditions
 from leoronic.inputs.handover import WAY_VARIABLE
 from leoronic.inputs.tree import as_task_sees
 from node.contents.manifest import BadManifest, Item, Kind
-from node.errors import words
+from node.errors import FileChanged, words
 from node.running.interfaces import Collected, Finished, Granted, Prepared
 from node.workspace.changes import Changes
 from node.workspace.copies import run_name
@@ -19,6 +20,8 @@ from node.workspace.result_capture import ResultCapture
 from node.workspace.snapshot import layers_of
 from node.workspace.workspace import WorkspaceDirectory
 from node.workspace.workspace_slots import WorkspaceSlot, WorkspaceSlots
+from records.digests import is_in_place
+from records.ended import INPUT_CHANGED, RESULT_CHANGED, Lack, Void
 from records.ways import Way
 
 T = TypeVar("T")
@@ -77,27 +80,54 @@ class RunDirectory:
         build: Callable[[Layout], None],
         received: ReceivedResults | None,
         outside: Iterable[Item] = (),
-    ) -> None:
-        """Call both functions in the thread, and fetch earlier results in between."""
-        thread = self.slot.thread
+    ) -> Void | None:
+        """Call both functions in the thread, and fetch what is absent in between.
+
+        Returns why the run fails, if it needs a user's file that has changed.
+        """
+        thread, needs = self.slot.thread, self.record.needs
+        origins = received.origins if received else {}
+        items: list[Item] = []
         try:
-            if received is None:
+            if received is None and not any(needs.data):
                 await thread.submit(lambda: build(lay_out()))
-                return
+                return None
             layout = await thread.submit(lay_out)
-            for entry, manifest in (*layout.items.values(), *outside):
-                if entry.is_large and manifest.source in received.origins:
+            items = [i for i in (*layout.items.values(), *outside) if i.entry.is_large]
+            for entry, manifest in await thread.submit(self._not_in_place, items):
+                link = origins.get(manifest.source)
+                if link or entry.digest not in self.files.contents.held:
                     self.fetched.append(entry.digest)
-                    link = received.origins[manifest.source]
-                    await self.slots.chains.large_file(link, entry.digest, entry.size)
+                    node = link.worker if link else self.record.home.node
+                    await self.slots.chains.large_file(entry, node)
             await thread.submit(build, layout)
         except RuntimeError:
             raise OSError("no thread can be started") from None
+        except FileChanged as error:
+            for entry, manifest in items:
+                if entry.digest == error.digest and is_in_place(entry.digest):
+                    return Void(Lack.VERSION, INPUT_CHANGED.format(entry.path))
+                if entry.digest == error.digest and manifest.source in origins:
+                    return Void(Lack.VERSION, RESULT_CHANGED.format(entry.path))
+            raise
         except OSError:  # The store may have dropped one that was read before.
             self.slots.forget_manifests()
             raise
         finally:
             self._release_fetched()
+        return None
+
+    def _not_in_place(self, items: list[Item]) -> list[Item]:
+        """In the thread: return the items that have to come from the store."""
+        contents = self.files.contents
+
+        def is_stored(digest: str) -> bool:
+            if digest not in contents.held:
+                with suppress(OSError):
+                    return not contents.originals.locate(digest)
+            return True
+
+        return [item for item in items if is_stored(item.entry.digest)]
 
     def _release_fetched(self) -> None:
         fetched, self.fetched = self.fetched, []
@@ -134,6 +164,9 @@ class RunDirectory:
     def build(self, layout: Layout) -> None:
         """In the thread: make the workspace equal to a layout."""
         self.claim()
+        given = self.record.needs.workspace
+        if given is not None and given.stdin:
+            self.files.contents.restore(given.stdin)
         self.notes[:0], self._is_confined = layout.notes, layout.is_confined
         self.slot.workspace.build(layout, self.is_cancelled)
 

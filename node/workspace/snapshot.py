@@ -7,7 +7,8 @@ that few contents have to travel, and no task needs much that is meant for other
 - the few files of each single task go into *bundles*, manifests that neighbouring
   tasks share, and each task takes only its own paths from them;
 - a task with many paths of its own gets a manifest of its own;
-- a large file is a content of its own, read and stored once whoever needs it.
+- a large file is a content of its own, read and stored once whoever needs it;
+- so is a file that stays in place, of which only the status is read.
 
 The tasks' own paths can be stored in batches, so that the first tasks start early.
 Everything here may block, so it runs in a thread.
@@ -16,14 +17,24 @@ Everything here may block, so it runs in a thread.
 from __future__ import annotations
 
 import errno
+import json
 import os
 import stat
 from hashlib import sha256
-from typing import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from itertools import accumulate
+from typing import (
+    TYPE_CHECKING,
+    Callable,
+    Container,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 
 from leoronic.inputs.tree import real_path
 from node.contents import sqlite_files
-from node.contents.content_store import ContentStore
+from node.contents.content_store import FREE_BYTES, ContentStore
 from node.contents.filesystem import PART_PREFIX, unchanging_pieces
 from node.contents.manifest import (
     LARGE_BYTES,
@@ -43,11 +54,17 @@ from node.workspace.loading import load_manifest
 from records.compat import NamedTuple
 from records.needs import File, Layer, Needs
 
+if TYPE_CHECKING:
+    from node.workspace.inputs_in_place import InputsInPlace
+
 MANIFEST_NAME = "(inputs)"  # stands in `Needs.files` where a file's name would
 OWN_PATHS_MAX = 32  # that a record lists; a task with more gets its own manifest
 BUNDLE_BYTES = LARGE_BYTES  # a node that runs one task fetches its whole bundle
 BUNDLE_ENTRIES = 256
 ENTRY_BYTES = 200  # roughly, in a manifest's index
+# What a record may spend on listing a task's own files in place, and the shared ones.
+OWN_LIST_BYTES, SHARED_LIST_BYTES = 200_000, 20_000
+ROW_BYTES = 90  # in such a list, besides the name
 BATCH_BYTES_MIN, BATCH_BYTES_MAX = 16 << 20, 64 << 20  # a batch grows with the total
 BATCHED_BYTES_MIN = 32 << 20  # less is read in a moment
 READ_ATTEMPTS = 3  # for a small file that is being written, such as a log
@@ -59,6 +76,7 @@ class Inputs(NamedTuple):
     files: tuple[File, ...]  # for `Needs.files`
     layers: tuple[Layer, ...]  # for `Workspace.layers`
     fingerprint: str
+    unlisted_bytes: int = 0  # for `LargeData`
 
 
 class _Bundle:
@@ -167,6 +185,7 @@ class Snapshot:
         self.skipped: dict[str, str] = {}  # path -> why
         self.stored: list[str] = []  # digests, to be released if the add fails
         self.sources: Mapping[str, str] = {}  # where some paths are to be read instead
+        self.in_place: InputsInPlace | None = None  # the files that are not copied
         self._contents, self._top = contents, top
         self._follow, self._optional, self._reach = follow, optional, reach
         self._entries: dict[str, Entry] = {}
@@ -178,6 +197,14 @@ class Snapshot:
     def size(self) -> int:
         """The total size of the files that are sent."""
         return sum(e.size for e in self._entries.values() if e.path not in self.skipped)
+
+    def sizes(self, lists: Sequence[Sequence[str]]) -> dict[str, int]:
+        """Look at all paths that are to be taken, and return the sizes of the files."""
+        paths = dict.fromkeys(path for each in lists for path in each)
+        for path in paths:
+            self._parents.update(parents(path))
+        entries = map(self._entries.__getitem__, self._describe_all(paths))
+        return {entry.path: entry.size for entry in entries if entry.kind is Kind.FILE}
 
     def take(self, shared: Sequence[str], own: Sequence[Sequence[str]]) -> list[Inputs]:
         """Store the paths, and return the inputs for each element of `own`.
@@ -204,19 +231,18 @@ class Snapshot:
     def _take(
         self, shared: Sequence[str], own: Sequence[Sequence[str]], may_split: bool
     ) -> Iterator[list[Inputs]]:
-        for paths in (shared, *own):
-            for path in paths:
-                self._parents.update(parents(path))
+        if not self._entries:
+            self.sizes([shared, *own])
         shared = self._describe_all(shared)
-        common = self._whole(shared, LARGE_FILES_MAX - OWN_PATHS_MAX)
-        room = LARGE_FILES_MAX - len(common.files)
+        common = self._whole(shared, LARGE_FILES_MAX - OWN_PATHS_MAX, SHARED_LIST_BYTES)
+        room = max(LARGE_FILES_MAX - len(common.files), 0)
         known = set(shared)
         wanted = [
             self._describe_all(path for path in paths if path not in known)
             for paths in own
         ]
         inputs: dict[Sequence[str], Inputs] = {(): common}
-        is_split = may_split and self._is_worth_splitting(wanted)
+        is_split = may_split and not self.in_place and self._is_worth_splitting(wanted)
         batches = self._batches(wanted) if is_split else [wanted]
         for batch in batches:
             self._bundle(paths for paths in batch if len(paths) <= OWN_PATHS_MAX)
@@ -225,6 +251,8 @@ class Snapshot:
                     is_few = len(paths) <= OWN_PATHS_MAX
                     more = self._part(paths) if is_few else self._whole(paths, room)
                     inputs[paths] = _combine(common, more)
+            if self.in_place is not None:
+                self.in_place.store()
             yield [inputs[paths] for paths in batch]
 
     def _is_worth_splitting(self, tasks: Sequence[Sequence[str]]) -> bool:
@@ -233,7 +261,7 @@ class Snapshot:
         files = (f"{self._top}/{e.path}" for e in entries if e.kind is Kind.FILE)
         return (
             size >= BATCHED_BYTES_MIN
-            and self._contents.could_hold(size)
+            and not self._contents.lacks(size + FREE_BYTES)
             and all(os.access(path, os.R_OK) for path in files)
         )
 
@@ -299,25 +327,47 @@ class Snapshot:
 
     # --- grouping them ----------------------------------------------------------------
 
-    def _whole(self, paths: Sequence[str], large_max: int) -> Inputs:
+    def _whole(
+        self, paths: Sequence[str], large_max: int, list_bytes: int = OWN_LIST_BYTES
+    ) -> Inputs:
         """Store paths as one manifest that a task takes whole."""
         if not paths:
             return Inputs((), (), fingerprint({}))
-        large = choose_large(
-            {path: self._entries[path].size for path in paths}, large_max
+        sizes = {path: self._entries[path].size for path in paths}
+        staying = sorted(
+            filter(self._stays, paths), key=sizes.__getitem__, reverse=True
         )
-        manifest = self._store_manifest(paths, large)
-        files = [self._large[path] for path in sorted(large) if path in self._large]
-        layers = (Layer(manifest.digest),)
-        return Inputs((manifest, *files), layers, self._fingerprint(paths))
+        copied = {path: size for path, size in sizes.items() if not self._stays(path)}
+        large = choose_large(copied, large_max)
+        manifest = self._store_manifest(paths, large.union(staying))
+        costs = accumulate(ROW_BYTES + len(json.dumps(path)) for path in staying)
+        count = sum(cost <= list_bytes for cost in costs)
+        if self.in_place is not None:
+            self.in_place.assign(staying[:count])
+            self.in_place.assign(staying[count:], manifest.digest)
+        listed = sorted(large.union(staying[:count]))
+        files = [self._large[path] for path in listed if path in self._large]
+        return Inputs(
+            (manifest, *files),
+            (Layer(manifest.digest),),
+            self._fingerprint(paths),
+            unlisted_bytes=sum(sizes[path] for path in staying[count:]),
+        )
+
+    def _stays(self, path: str) -> bool:
+        return self.in_place is not None and path in self.in_place.paths
+
+    def _is_own_content(self, path: str) -> bool:
+        return self._entries[path].size >= LARGE_BYTES or self._stays(path)
 
     def _bundle(self, tasks: Iterable[Sequence[str]]) -> None:
         """Store those of the tasks' paths in bundles that are in none yet."""
         bundles, bundle_of = [_Bundle()], self._bundle_of
         for paths in tasks:
             new = [path for path in paths if path not in bundle_of]
-            sizes = (self._entries[path].size for path in new)
-            size = sum(size for size in sizes if size < LARGE_BYTES)
+            size = sum(
+                self._entries[p].size for p in new if not self._is_own_content(p)
+            )
             is_full = bundles[-1].size + size > BUNDLE_BYTES
             if is_full or len(bundles[-1].paths) + len(new) > BUNDLE_ENTRIES:
                 bundles.append(_Bundle())
@@ -326,9 +376,7 @@ class Snapshot:
             bundle_of.update(dict.fromkeys(new, bundles[-1]))
         for bundle in bundles:
             if bundle.paths:
-                large = {
-                    p for p in bundle.paths if self._entries[p].size >= LARGE_BYTES
-                }
+                large = set(filter(self._is_own_content, bundle.paths))
                 bundle.file = self._store_manifest(bundle.paths, large)
 
     def _part(self, paths: Sequence[str]) -> Inputs:
@@ -339,6 +387,8 @@ class Snapshot:
                 taken.setdefault(self._bundle_of[path].file, []).append(path)
         layers = [Layer(file.digest, tuple(only)) for file, only in taken.items()]
         large = [self._large[path] for path in paths if path in self._large]
+        if self.in_place is not None:
+            self.in_place.assign(filter(self._stays, paths))
         return Inputs((*taken, *large), tuple(layers), self._fingerprint(paths))
 
     def _fingerprint(self, paths: Sequence[str]) -> str:
@@ -349,7 +399,10 @@ class Snapshot:
 
     def _store_manifest(self, paths: Sequence[str], large: set[str]) -> File:
         for path in sorted(large - self._large.keys()):
-            self._store_large(path)
+            if self.in_place is not None and self._stays(path):
+                self._leave_in_place(self.in_place, path)
+            else:
+                self._store_large(path)
         writer = ManifestWriter()
         inline = sum(self._entries[path].size for path in paths if path not in large)
         estimate = inline + ENTRY_BYTES * len(paths)
@@ -372,6 +425,14 @@ class Snapshot:
         else:
             self._large[path] = file
             self.stored.append(file.digest)
+
+    def _leave_in_place(self, in_place: InputsInPlace, path: str) -> None:
+        try:
+            entry = in_place.describe(self._entries[path], self._full(path))
+        except OSError as error:
+            raise _input_error(path, error) from None
+        self._entries[path] = entry
+        self._large[path] = File(path, entry.digest, entry.size, entry.mode)
 
     def _pieces(
         self, writer: ManifestWriter, paths: Sequence[str], large: set[str]
@@ -403,7 +464,8 @@ class Snapshot:
 def _combine(common: Inputs, own: Inputs) -> Inputs:
     files = tuple(dict.fromkeys(common.files + own.files))
     both = fingerprint({"shared": common.fingerprint, "own": own.fingerprint})
-    return Inputs(files, common.layers + own.layers, both)
+    unlisted_bytes = common.unlisted_bytes + own.unlisted_bytes
+    return Inputs(files, common.layers + own.layers, both, unlisted_bytes)
 
 
 def _read(contents: ContentStore, path: str, name: str) -> Iterator[bytes]:

@@ -162,7 +162,7 @@ class WorkspaceDirectory:
     def _remove_unwanted(self, layout: Layout) -> None:
         """Remove what the last run left that this one is not to see."""
         unwanted = set(self._disturbed())
-        for path, (old, _, _, _) in self._placed.items():
+        for path, (old, *_) in self._placed.items():
             new = layout.items.get(path)
             if old.kind is Kind.DIRECTORY:
                 if not old.mode & 0o200:
@@ -185,7 +185,7 @@ class WorkspaceDirectory:
             return []
         return [
             path
-            for path, (entry, before, _, _) in self._placed.items()
+            for path, (entry, before, *_) in self._placed.items()
             if entry.kind is not Kind.DIRECTORY
             and not has_signature(os.lstat(self._full(path)), before)
         ]
@@ -277,7 +277,9 @@ class WorkspaceDirectory:
         placed = {**self.beneath, **self._placed} if self.beneath else self._placed
         disk = self._started_ns, self._has_modes
         others = self.dummies.signatures, self.originals
-        start = Baseline(placed, *disk, self._stand_ins, *others, is_live)
+        start = Baseline(
+            placed, *disk, self._stand_ins, self._contents.pieces, *others, is_live
+        )
         with in_turn(len(placed) + len(self.dummies.signatures)):
             changes = Comparison(self.path, start, self._now_ns).changes()
         new = sum(path not in self._placed for path in changes.present)

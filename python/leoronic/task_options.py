@@ -95,7 +95,7 @@ def options_of(taker: str) -> list[TaskOption]:
 
 
 START, OUTCOME, ATTEMPT, OTHER = OptionEffect
-V1_0, V1_2, V1_3 = (1, 0), (1, 2), (1, 3)
+V1_0, V1_2, V1_3, V1_5 = (1, 0), (1, 2), (1, 3), (1, 5)
 
 # fmt: off
 TASK_OPTIONS = (
@@ -185,6 +185,10 @@ TASK_OPTIONS = (
     TaskOption(
         "--no-send", "send nothing but what --send names",
         SHELL_AND_POOL, OTHER, V1_0,
+    ),
+    TaskOption(
+        "--no-copy", "read the inputs in place; leave them alone until it ends",
+        ("run", "map", "add"), OTHER, V1_5,
     ),
     TaskOption(
         "--results GLOB", "bring back only such files, as in '*.png'",

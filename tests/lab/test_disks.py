@@ -206,9 +206,11 @@ def test_an_add_that_does_not_fit_leaves_the_space_free_for_the_next_one(lab):
         lan.start()
         for name in "abcde":
             new_file(node.directory, name, 30)
-        code, _, err = node.ask("run", "cat a b c d | wc -c")
+        copy = "--no-send", "--send"
+        code, _, err = node.ask("run", *copy, "[a-d]", "cat a b c d | wc -c")
         assert code != 0 and b"No space left" in err
-        assert node.call("leoronic_run", "cat d e | wc -c") == "60000000\n"
+        assert node.call("leoronic_run", *copy, "[de]", "cat ? | wc -c") == "60000000\n"
+        assert node.call("leoronic_run", "cat a b c d | wc -c") == "120000000\n"
 
 
 def test_a_comrade_with_a_small_disk_keeps_working_through_a_large_job(lab):

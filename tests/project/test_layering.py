@@ -57,7 +57,7 @@ LAYERS = {
         verbs old_shells attaching completion control
         programs
         boot borrow""",
-    "roles": """result_locations job_outlooks interims idle_memory
+    "roles": """result_locations job_outlooks interims idle_memory kept_copies
         deliveries node_files output_readers gauges machine_sharing shared_inputs
         starting updating node_requests
         job_watch notices notice_services

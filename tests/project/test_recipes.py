@@ -102,6 +102,16 @@ def test_video(bash):
     assert bash(probe) == "32,3\n"
 
 
+def test_a_library(bash):
+    requires.programs("ffmpeg")
+    film = "-f lavfi -i testsrc=d=1:r=9:s=640x480 -c:v rawvideo -pix_fmt yuv420p"
+    bash(f"mkdir -p films/old; ffmpeg {film} 'films/old/a b.mkv'")
+    assert "read in place" in bash("exec 2>&1\n" + recipe("A library"))
+    probe = "ffprobe -show_entries stream=nb_frames -of csv=p=0 small/films/old/*.mp4"
+    assert bash(probe) == "9\n"
+    assert "skipping 1 value" in bash("exec 2>&1\n" + recipe("A library"))
+
+
 def test_a_venv(bash, folder):
     wheel = "adder-1-py3-none-any.whl"
     metadata = {

@@ -17,17 +17,18 @@ FIELDS = {
     "Record": "k o by who at id label re home c n del gu up free stop got fail lost "
     "won val runs",
     "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge "
-    "race most units start",
+    "race most units start data",
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
     "pool plain missed trace pkg above home paths unlisted mount usage tools sudo cpu "
     "server",
     "Detail": "node at why original inherits leads behind exit cause end took out "
     "err left large "
     "borrowed cpu peak oom way caller trace safety traced generation waited cold "
-    "untraced covered build lack void missed beyond awaits sign blame",
+    "untraced covered whole build lack void missed beyond awaits sign blame",
     # These are encoded by position or number.
     "Workspace": "layers stdin env named withheld mirror recipe umask",
     "StartTime": "text delay_s writer due node wall",
+    "LargeData": "is_large divisible unlisted_bytes",
     "Layer": "manifest only",
     "File": "name digest size mode",
     "Content": "size digest",
@@ -37,7 +38,7 @@ FIELDS = {
 
 
 def test_the_fields_of_a_record_change_only_with_the_protocol_and_the_format():
-    tuples = "Workspace StartTime Layer File Content Run".split()
+    tuples = "Workspace StartTime LargeData Layer File Content Run".split()
     found = {
         "Record": encoding.FIELDS,
         "Needs": [name for name, _ in NEEDS.values()],

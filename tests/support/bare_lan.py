@@ -23,7 +23,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import NamedTuple, Optional, Tuple
 
-from tests.support import netlab, quotas
+from tests.support import netlab, quotas, requires
 from tests.support.debian_roots import base_system
 from tests.support.helpers import CHECKOUT, until
 from tests.support.nodes import await_component
@@ -84,6 +84,8 @@ class Setup(NamedTuple):
     is_caller: bool = False
     share: float = 0  # of one core. With such a quota, the machine has one slot.
     mounts: str = ":"  # commands that root runs in each of its mount namespaces
+    disk_mb: int = 0  # Its /home is an ext4 disk of this size.
+    copy_limit: str = ""  # LEORONIC_COPY_LIMIT
 
 
 CALLER = Setup(HOST, is_caller=True)
@@ -93,6 +95,7 @@ class UserMachine(netlab.Machine):
     """A machine whose node and commands run as an ordinary user."""
 
     quota = None
+    has_disk = False
 
     def install(self, setup, scratch):
         """Give it its system and its user."""
@@ -102,6 +105,10 @@ class UserMachine(netlab.Machine):
         self.user_home = self.top / "home" / self.user
         self.home = self.user_home / ".leoronic" / "state"
         self.directory = self.user_home / "working directory"
+        if setup.disk_mb:
+            self._mount_disk(setup.disk_mb)
+        if setup.copy_limit:
+            self.env["LEORONIC_COPY_LIMIT"] = setup.copy_limit
         for path in (self.home, self.directory):
             path.mkdir(parents=True)
         root = self._make_root(scratch / self.name)
@@ -132,6 +139,33 @@ class UserMachine(netlab.Machine):
         self.prefix += ["setarch", "i686"] if setup.system == BARE_I386 else []
         self.prefix += ["setpriv", f"--reuid={self.uid}", f"--regid={self.uid}"]
         self.prefix += ["--clear-groups", "env", "PATH=" + path]
+
+    def _mount_disk(self, megabytes):
+        """The disk lasts until the LAN is closed, in the tests' own mount namespace."""
+        is_private = os.environ.get("TESTS_MOUNTS") == os.readlink("/proc/self/ns/mnt")
+        requires.as_root(is_private, "needs the mount namespace that tests/run makes")
+        requires.programs("mkfs.ext4")
+        (self.top / "home").mkdir(exist_ok=True)
+        with tempfile.NamedTemporaryFile(dir="/var/tmp") as image:
+            image.truncate(megabytes * 10**6)
+            netlab.run("mkfs.ext4", "-q", "-m0", "-b4096", image.name)
+            netlab.run(
+                "mount", "-o", "loop,noinit_itable", image.name, str(self.top / "home")
+            )
+        self.has_disk = True
+
+    def close(self):
+        try:
+            if self.has_disk:
+                if self.is_up():
+                    self.stop()
+                netlab.run("umount", "--lazy", str(self.top / "home"))
+        finally:
+            super().close()
+
+    def used_bytes(self):
+        """Return how much of the disk of its /home is in use."""
+        return shutil.disk_usage(str(self.user_home)).used
 
     def _make_root(self, root):
         """Create its root and its user database; return the root, or '' for HOST."""

@@ -11,6 +11,7 @@
 The nodes belong to ordinary users (user_cluster.py). The tests of one way run in a row,
 whatever their files, and share a cluster. Each finds an empty home directory and an
 empty queue. A cluster is replaced after a test that fails or restarts a node.
+A file may define SETTINGS_OF_NODES, a dict of variables.
 
 The test fails unless a task has run, and all tasks have run in `caller.way`; a test
 that expects otherwise calls `caller.expect_ways`. The caller's machine is drained
@@ -62,11 +63,22 @@ class Caller:
         self.shared.chmod(0o777)
         (self.shared / ".mark").touch()  # A view shows the caller's for an empty one.
         self._expected = {way}
+        self.pids = [node.pid for node in cluster.nodes]
 
     @property
     def at_ghost(self):
         """The variables that lead commands to a ghost on the user's machine."""
         return self._cluster.at_ghost
+
+    @property
+    def ghost(self):
+        """That ghost, once it has been used."""
+        return self._cluster.ghosts[0]
+
+    def start_worker(self):
+        """Start the worker after a plain stop. Later tests may use the cluster."""
+        self.worker.start()
+        self.pids = [node.pid for node in self._cluster.nodes]
 
     def sh(self, script, cwd=None, from_ghost=False, env=None, **more):
         """Run a script; return its exit code, and its stdout and stderr as text.
@@ -160,15 +172,15 @@ class SharedCluster:
         self._stack = ExitStack()
         self._kind = self._cluster = None
 
-    def get(self, way, program):
-        if self._kind != (way, program):
+    def get(self, way, program, settings):
+        if self._kind != (way, program, settings):
             self.close()
-            if way is Way.PLAIN and os.geteuid() != 0:
+            if way is Way.PLAIN and os.geteuid() != 0 and not settings:
                 starting = distant_cluster(self._folders, 101)
             else:
-                starting = user_cluster(way, program)
+                starting = user_cluster(way, program, settings)
             self._cluster = self._stack.enter_context(starting)
-            self._kind = way, program
+            self._kind = way, program, settings
         return self._cluster
 
     def close(self):
@@ -191,8 +203,7 @@ def _no_cluster_beside_other_tests(request, shared_cluster):
 @pytest.fixture
 def caller(request, way, program_of_users, shared_cluster):
     """A `Caller` whose tasks run in one way."""
-    cluster = shared_cluster.get(way, program_of_users)
-    pids = [node.pid for node in cluster.nodes]
+    cluster = shared_cluster.get(way, program_of_users, _settings_of(request.node))
     failures = request.session.testsfailed
     with ExitStack() as unless_reusable:
         unless_reusable.callback(shared_cluster.close)
@@ -200,7 +211,7 @@ def caller(request, way, program_of_users, shared_cluster):
             user = Caller(way, cluster, stack)
             yield user
             user.reset()
-        is_same = pids == [node.pid for node in cluster.nodes]
+        is_same = user.pids == [node.pid for node in cluster.nodes]
         if is_same and request.session.testsfailed == failures and _empty(user.home):
             unless_reusable.pop_all()
 
@@ -209,6 +220,10 @@ def _empty(folder):
     """Remove a folder's contents; return whether that was possible."""
     remove = ["find", str(folder), "-xdev", "-mindepth", "1", "-delete"]
     return subprocess.call(remove, stderr=subprocess.DEVNULL) == 0
+
+
+def _settings_of(item):
+    return getattr(item.module, "SETTINGS_OF_NODES", {})
 
 
 def _has_caller(item):
@@ -224,7 +239,7 @@ def pytest_collection_modifyitems(items):
             return ()
         has_own_program = hasattr(item.module, "program_of_users")
         owner = item.module.__name__ if has_own_program else "~"
-        return owner, item.callspec.params["way"].value
+        return owner, not _settings_of(item), item.callspec.params["way"].value
 
     items.sort(key=cluster_of)
 

@@ -83,7 +83,7 @@ class RoundTrips:
         self.contents = ContentStore(str(self.state))
         self.protected = Protected(str(self.program), str(self.state), [])
         self.home = DeliverySite(
-            Journal(str(self.state / "delivered.db")), self.protected
+            Journal(str(self.state / "delivered.db")), self.protected, self.contents
         )
         self._numbers = count(1)
 

@@ -13,6 +13,7 @@ import pytest
 import sandbox
 from conditions import Condition
 from node import futures
+from node.contents.content_store import pieces_of
 from node.loop import Loop, clock
 from node.running import disks
 from node.runs.plain_way import PlainWay
@@ -38,6 +39,7 @@ class Box(Told):
         for directory in (self.work, self.home, self.store):
             directory.mkdir(exist_ok=True)
         self.offer = {"name": "me", "address": "127.0.0.1", "tags": ["gpu"]}
+        self.offer["lasting_id"] = "me"
         self.ends, self.logged, self.count, self.killed = {}, [], 0, {}
         self.small, self.user_umask = {"": b""}, 0o022
         self.on_disk = lambda why, disk: self.logged.append(why)
@@ -48,14 +50,15 @@ class Box(Told):
         facts = SimpleNamespace(**{**facts, **more})
         files = SimpleNamespace(path=lambda digest: str(self.store / digest))
         files.adopt, self.contents = self.adopt, files
-        files.touch = lambda digest: os.utime(files.path(digest))
+        files.opened = lambda digest: open(files.path(digest), "rb", 0)
+        files.pieces = lambda digest: pieces_of(files.path(digest))
         files.make_room = lambda size, age_s: None
         files.reclaimable_bytes = lambda directory: 0
         runs = facts.home + "/runs"
 
         def open_way(runs, witness):
             if runs[0].record.needs.has_workspace:
-                return PlainWay(slots, runs[0])
+                return PlainWay(slots, runs[0], witness)
             return SharedWay(workspaces, runs[0])
 
         workspaces = RunFiles(self.loop, facts.directory, runs, files, open_way)

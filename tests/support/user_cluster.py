@@ -122,7 +122,7 @@ class UserCluster(GhostCluster):
 
 
 @contextmanager
-def user_cluster(way, program=CHECKOUT):
+def user_cluster(way, program=CHECKOUT, settings=()):
     """Start the cluster for a way. Each machine gets a copy of the program."""
     has_own_mounts = os.environ.get("TESTS_MOUNTS") == os.readlink("/proc/self/ns/mnt")
     requires.as_root(has_own_mounts, "needs the mount namespace that tests/run makes")
@@ -140,4 +140,6 @@ def user_cluster(way, program=CHECKOUT):
             cluster.worker.prefix += ["setarch", "linux32"]
         if way is Way.PLAIN:
             cluster.worker.env["LEORONIC_VIEW"] = "off"
+        for node in cluster.nodes:
+            node.env.update(settings)
         yield stack.enter_context(cluster)

@@ -18,6 +18,7 @@ from records.needs import Needs
 from records.record import NewTask
 from tests.support.fake_pilots import FakePilots
 from tests.support.helpers import COOKIE, until
+from tests.support.large_data import library, stored, sums
 from tests.support.offline_comrade import request
 from tests.support.slurmlab import PATIENCE_S, Borrowing, SlurmLab
 
@@ -91,6 +92,9 @@ def test_results_come_home_despite_a_scancel_and_a_cut_tunnel(lab, home):
             "1",
             str(len(data) + 2),
         ]
+        film = library(home.directory, ["film"], 2_000_000)["film"]
+        in_place = "leoronic_map --no-copy --on borrowed 'md5sum <film; : {}' -- 1 2"
+        assert shell(home, in_place) == sums(film, film) and film not in stored(home)
         assert list(home.states().values()).count("waiting") == 2
         assert borrow.interrupt() == 130
     lab.await_clean()

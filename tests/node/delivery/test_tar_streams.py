@@ -8,11 +8,11 @@ import subprocess
 
 import pytest
 
-from node.contents.content_store import PIECE_BYTES
 from node.contents.filesystem import PART_PREFIX
 from node.contents.protected import PROGRAM_NAMES, Protected
 from node.delivery.tar_reader import SENT, Unpacker
 from node.delivery.tar_writer import COLLECTED, pack_directory, pack_file
+from node.disk import PIECE_BYTES
 from tests.support import requires
 from tests.support.helpers import CHECKOUT
 from tests.support.round_trips import write

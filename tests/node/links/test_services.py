@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from cluster.frames import Order
 from commands.borrow.guard import Guard
 from node.links.services import PilotAccess, Service, pool_service, with_access
 
@@ -11,7 +12,7 @@ PILOT = "0123abcd"
 # Spelled out, so that neither a name nor a right changes by accident.
 SERVED_BY_PILOT = """content small live idle discard health usage memory transfers drain
     pause stop look_up""".split()
-OPENED_BY_PILOT = "content small chain hand_over".split()
+OPENED_BY_PILOT = "content small surplus chain hand_over".split()
 CLOSED_TO_PILOT = """call chain_lost chunks collect cookie deliver detour ended inputs
     long_inputs nodes piece receive release_calls unread update view""".split()
 
@@ -42,3 +43,10 @@ def test_the_guard_refuses_whatever_the_table_does_not_allow(service):
     if service not in OPENED_BY_PILOT:
         verdict = guard.from_pilot("OPEN", opening(service, PILOT, ""))
         assert verdict.forward is None and verdict.refusal["error"]
+
+
+def test_a_pilot_hears_only_which_of_its_own_contents_are_surplus():
+    guard, own, other = Guard(PILOT, lambda word: False), "a" * 64, "b" * 64
+    guard.from_home("FETCH", Order(PILOT, own, 1 << 20, "home", False)._asdict())
+    request = {**opening(Service.SURPLUS, PILOT, ""), "args": {"digests": [own, other]}}
+    assert guard.from_pilot("OPEN", request).forward["args"] == {"digests": [own]}

@@ -1,0 +1,87 @@
+"""Whether the other comrades have room for the rest of a large job (D23). Pure (D6).
+
+Copies of a part of it would not let the caller's machine be switched off. They would
+only fill the disks on which its tasks are to run.
+"""
+
+from __future__ import annotations
+
+from cluster.scheduling.backlog import Backlog
+from records.compat import NamedTuple
+from records.record import Record
+
+REVIEW_S, TASK_S = 0.5, 1e-4  # An answer holds this long, plus this for each task.
+JOBS_MAX = 100  # whose answers are remembered
+
+
+class RoomForJob(NamedTuple):
+    """Where the inputs of a job's unfinished tasks fit."""
+
+    uncopied_bytes: int  # that no other comrade has or is getting
+    is_enough: bool  # for those, on the others together
+    is_known: bool  # All have measured their disks.
+    for_all: frozenset[str]  # the writers of those that could each hold all of them
+    until: float
+
+
+class SpareRoom:
+    """One comrade's answers. A job that is not large always has room."""
+
+    def __init__(self, backlog: Backlog) -> None:
+        self._backlog = backlog
+        self._answers: dict[str, RoomForJob] = {}  # by job
+
+    def allows_second_copy(self, record: Record, now: float) -> bool:
+        """Return whether a task's inputs should be on some other comrade."""
+        return not record.needs.data.is_large or self.of(record, now).is_enough
+
+    def allows_spreading(self, record: Record, writer: str, now: float) -> bool:
+        """Return whether one comrade should have the inputs of a task's whole job."""
+        return not record.needs.data.is_large or writer in self.of(record, now).for_all
+
+    def lacks(self, record: Record, now: float) -> bool:
+        """Return whether a task's job is known not to fit."""
+        if self.allows_second_copy(record, now):
+            return False
+        return self.of(record, now).is_known
+
+    def of(self, record: Record, now: float) -> RoomForJob:
+        """Return a recent answer for a task's job."""
+        job = record.label or record.key
+        if job not in self._answers or self._answers[job].until <= now:
+            if len(self._answers) >= JOBS_MAX:
+                self._answers.clear()
+            self._answers[job] = self._examine(record, now)
+        return self._answers[job]
+
+    def _examine(self, record: Record, now: float) -> RoomForJob:
+        backlog, submitter = self._backlog, record.needs.submitter
+        keys = backlog.queue.labels.get(record.label) or [record.key]
+        inputs = backlog.inputs.bulky
+        sizes = {f.digest: f.size for key in keys for f in inputs.get(key, ())}
+        total, largest = sum(sizes.values()), max(sizes.values(), default=0)
+        home = submitter.node if submitter else record.home.node
+        comrades = (w for w in backlog.workers.values() if not w.clairvoyant)
+        others = [w for w in comrades if w.lasting_id != home and not w.stuck]
+        copied: set[str] = set()
+        spare_bytes, for_all = 0, set()
+        for worker in others:
+            reported = backlog.inventory.by_writer.get(worker.writer, {})
+            known = sizes.keys() & reported.keys()
+            held = [d for d in known if worker.writer in backlog.inventory.copies(d)]
+            copied.update(held)
+            # A task needs room for its inputs once more when it runs.
+            room = max(worker.free_disk - max(worker.reserve, largest), 0)
+            held_bytes = sum(map(sizes.__getitem__, held))
+            if room + held_bytes >= largest:
+                spare_bytes += room
+            if room + held_bytes >= total:
+                for_all.add(worker.writer)
+        uncopied_bytes = total - sum(map(sizes.__getitem__, copied))
+        return RoomForJob(
+            uncopied_bytes,
+            is_enough=spare_bytes >= uncopied_bytes,
+            is_known=all(worker.free_disk for worker in others),
+            for_all=frozenset(for_all),
+            until=now + REVIEW_S + TASK_S * len(keys),
+        )

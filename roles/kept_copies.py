@@ -1,0 +1,164 @@
+"""The bound on the copies that no unfinished task needs (D23).
+
+A node looks at its store after the queue or the store has changed. Beyond the bound, it
+removes first what is largest and has been unused for longest. A ghost has no queue, so
+it asks its clairvoyant, and asks again while it has too much.
+
+Of a manifest, a comrade keeps the outline, which --resume compares. What an earlier
+release has stored is left alone, since no delivered file stands for it.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from contextlib import suppress
+
+from cluster.base import Node
+from net import Fields
+from node.contents.content_store import ContentStore
+from node.futures import spawn
+from node.links.services import Service
+from node.links.streams import Stream, Streams
+from node.loop import Loop
+from node.state.state_directory import FORMAT_NAME
+from node.store import Store
+from records.digests import is_in_place
+
+REST_S, REST_FACTOR = 0.3, 20  # between looks, which may take a twentieth of the time
+AGAIN_S_MAX = 300.0  # The pause before a look without any news doubles up to this.
+ADDING_S = 600.0  # after storing its inputs, an add has made its records by then
+ANSWER_S = 20.0
+ASKED_MAX = 5000  # digests in one request, which must fit a frame
+
+
+class KeptCopies:
+    """Keeps one node within the bound."""
+
+    def __init__(self, loop: Loop, streams: Streams, store: Store, core: Node) -> None:
+        self._loop, self._streams, self._store = loop, streams, store
+        self._core = core
+        self._contents = store.contents
+        self._seen = core.queue.version, 0
+        self._is_busy = False
+        self._rest_s = self._again_s = REST_S
+        self._at_start = set(store.contents.held)
+        self._older: set[str] | None = None  # those of them from an earlier release
+        self._chunks = 0, 0  # the time of the folder of chunks, and their size
+        if not store.contents.is_ghosts:
+            streams.handlers[Service.SURPLUS] = self._serve
+
+    def follow(self) -> None:
+        """Notice changes. This is called in each turn of the loop."""
+        state = self._core.queue.version, len(self._contents.held)
+        if state != self._seen and self._contents.held and not self._is_busy:
+            self._seen, self._again_s = state, REST_S
+            self._look_in(self._rest_s)
+
+    def _look_in(self, seconds: float) -> None:
+        timers, due = self._loop.timers, self._loop.clock() + seconds
+        timers[self._start] = min(timers.get(self._start, due), due)
+
+    def _start(self) -> None:
+        self._is_busy = True
+        spawn(self._look())
+
+    async def _look(self) -> None:
+        try:
+            with suppress(
+                OSError, RuntimeError
+            ):  # The disk's watch reports its faults.
+                await self._trim()
+        finally:
+            self._is_busy = False
+
+    async def _trim(self) -> None:
+        contents, began = self._contents, self._loop.clock()
+        counts_chunks = not self._core.executor.mine
+        digests = await self._store.disk.submit(self._candidates, counts_chunks)
+        if not digests:
+            return
+        asked_at = self._loop.clock()
+        surplus = await self._surplus_among(digests)
+        self._rest_s = REST_S + REST_FACTOR * min(self._loop.clock() - asked_at, 1.0)
+        fresh = {digest for digest in surplus if contents.is_fresh(digest, ADDING_S)}
+        counts_chunks &= not self._core.executor.mine
+        await self._loop.in_thread(self._remove, surplus - fresh, counts_chunks, began)
+        if fresh or contents.is_ghosts:  # No change here will show that it is time.
+            self._look_in(self._again_s)
+            self._again_s = min(2 * self._again_s, AGAIN_S_MAX)
+
+    async def _surplus_among(self, digests: set[str]) -> set[str]:
+        own = self._core.surplus_among(digests)
+        if not self._contents.is_ghosts:
+            return own
+        asked, surplus = sorted(own), set()
+        for start in range(0, len(asked), ASKED_MAX):
+            some = asked[start : start + ASKED_MAX]
+            answer = await self._streams.ask(
+                "", Service.SURPLUS, ANSWER_S, digests=some
+            )
+            surplus.update(answer.get("digests", ()))
+        return own & surplus
+
+    async def _serve(self, stream: Stream, digests: list[str]) -> Fields:
+        return {"digests": list(self._core.surplus_among(set(digests)))}
+
+    # --- in threads -------------------------------------------------------------------
+
+    def _candidates(self, counts_chunks: bool) -> set[str]:
+        """Return the stored contents, if together they exceed the bound."""
+        contents = self._contents
+        if self._older is None:
+            upgraded_at = os.path.getmtime(f"{self._store.home}/{FORMAT_NAME}")
+            copies = (digest for digest in self._at_start if not is_in_place(digest))
+            self._older = {d for d in copies if contents.last_use(d) < upgraded_at}
+            self._at_start = set()
+        sizes = contents.held.copy()
+        self._older = {d for d in self._older if sizes.pop(d, None) is not None}
+        size = sum(sizes.values()) + (self._chunk_bytes() if counts_chunks else 0)
+        if size <= contents.kept_bytes_max() or contents.is_frozen():
+            return set()
+        return set(sizes)
+
+    def _chunk_bytes(self, most: int | None = None) -> int:
+        """Return the size of the views' cache, after trimming it to `most`."""
+        try:
+            changed_ns = os.stat(f"{self._store.home}/views/chunks").st_mtime_ns
+        except FileNotFoundError:
+            return 0
+        counted_ns, size = self._chunks
+        if changed_ns != counted_ns or (most is not None and size > most):
+            from node.view.chunk_cache import ChunkCache
+
+            self._chunks = changed_ns, ChunkCache(self._store.home).trim(0, most)
+        return self._chunks[1]
+
+    def _remove(self, surplus: set[str], counts_chunks: bool, began: float) -> None:
+        contents, now = self._contents, time.time()
+        sizes = {digest: contents.held.get(digest, 0) for digest in surplus}
+        bound, total = contents.kept_bytes_max(), sum(sizes.values())
+        if counts_chunks:  # They include programs, which every later job would miss.
+            bound -= self._chunk_bytes(max(bound - total, bound // 2))
+        if total <= bound:
+            return
+
+        def burden(digest: str) -> tuple[bool, float]:
+            size = sizes[digest]
+            return size > bound, size * abs(now - contents.last_use(digest))
+
+        for digest in sorted(sizes, key=burden, reverse=True):
+            if total <= bound:
+                break
+            with suppress(OSError):
+                if not contents.is_ghosts:
+                    _keep_outline(contents, digest)
+                contents.drop_copy(digest, began)
+            total -= 0 if digest in contents.held else sizes[digest]
+
+
+def _keep_outline(contents: ContentStore, digest: str) -> None:
+    from node.contents.manifest import BadManifest, outline_of
+
+    with suppress(BadManifest):  # It is some other content.
+        contents.originals.add_outline(digest, outline_of(contents.path(digest)))

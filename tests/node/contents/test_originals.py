@@ -1,0 +1,91 @@
+"""A user's file as a content: no piece of another version ever leaves."""
+
+import os
+
+import pytest
+
+from node.contents.content_store import ContentStore
+from node.disk import PIECE_BYTES
+from node.errors import FileChanged
+from node.workspace.inputs_in_place import InputsInPlace
+from node.workspace.snapshot import Snapshot
+
+
+class Site:
+    def __init__(self, top):
+        (top / "files").mkdir()
+        self.top, self.file = top, top / "a"
+        self.data = os.urandom(2 * PIECE_BYTES)
+        self.file.write_bytes(self.data)
+        self.restart()
+        snapshot = Snapshot(self.store, str(top))
+        snapshot.in_place = InputsInPlace(self.store, "node", {"a"}, False)
+        self.digest = snapshot.take((), [["a"]])[0].files[1].digest
+
+    def restart(self):
+        if hasattr(self, "store"):
+            self.store.originals.table._close(is_damaged=False)
+        self.store, self.changed = ContentStore(str(self.top)), []
+        self.store.on_changed = lambda digest, path: self.changed.append(digest)
+        self.store.open()
+
+    def edit_in_secret(self):
+        time_ns = self.file.stat().st_mtime_ns
+        with self.file.open("r+b") as file:
+            file.write(bytes(len(self.data)))
+        os.utime(self.file, ns=(time_ns, time_ns))
+
+
+@pytest.fixture
+def site(tmp_path):
+    return Site(tmp_path)
+
+
+@pytest.mark.parametrize("is_explained", [False, True])
+def test_an_edit_during_a_transfer_stops_it_before_the_next_piece(site, is_explained):
+    pieces = site.store.pieces(site.digest)
+    assert next(pieces) == site.data[:PIECE_BYTES]
+    site.edit_in_secret()
+    if is_explained:
+        site.file.chmod(0o604)
+    with pytest.raises(BlockingIOError if is_explained else FileChanged):
+        next(pieces)
+    assert site.changed == ([] if is_explained else [site.digest])
+
+
+def test_an_edit_during_a_copy_for_a_task_is_noticed(site):
+    with pytest.raises(FileChanged), site.store.opened(site.digest):
+        site.edit_in_secret()
+
+
+def test_a_copy_that_is_cut_short_is_not_stored(site):
+    with pytest.raises(OSError):
+        site.store.keep_as(site.digest, [site.data[:-1]], len(site.data))
+    assert site.digest not in site.store.held
+
+
+def test_forgetting_a_content_leaves_the_users_file_alone(site):
+    site.restart()
+    assert b"".join(site.store.pieces(site.digest)) == site.data
+    site.store.drop(site.store.known(), float("inf"))
+    site.restart()
+    assert not site.store.known() and site.file.read_bytes() == site.data
+
+
+def test_a_damaged_table_does_not_stop_the_node(site):
+    site.store.originals.table._close(is_damaged=False)
+    (site.top / "references.db").write_bytes(b"damaged" * 1000)
+    site.restart()
+    assert not site.store.originals.has(site.digest)
+    assert site.store.originals.table.of(site.digest) == []
+
+
+def test_only_a_file_whose_blocks_shrink_is_expected_to_travel_compressed(site):
+    (site.top / "b.bin").write_bytes(os.urandom(PIECE_BYTES) * 4)
+    (site.top / "c.csv").write_bytes(b"1,2,3\n" * 100_000)
+    estimated, names = [], ["b.bin", "c.csv"]
+    site.store.on_estimated = lambda digest, estimates: estimated.append(digest)
+    snapshot = Snapshot(site.store, str(site.top))
+    snapshot.in_place = InputsInPlace(site.store, "node", set(names), False)
+    files = snapshot.take((), [names])[0].files
+    assert [file.name for file in files if file.digest in estimated] == ["c.csv"]

@@ -1,0 +1,63 @@
+"""Files of a few hundred KB that take the paths of a film library; see every_way.py."""
+
+import os
+import shlex
+from contextlib import suppress
+from hashlib import md5
+
+from tests.support.helpers import until
+
+LIMIT_BYTES = 1 << 20
+SMALL_LIMIT = {"LEORONIC_COPY_LIMIT": str(LIMIT_BYTES)}
+FILE_BYTES = 400_000  # Three are large together.
+IN_PLACE = "are read in place; leave them alone until the job ends"
+
+
+def library(folder, names="abc", size=FILE_BYTES):
+    """Write random files; return their bytes by name."""
+    files = {name: os.urandom(size) for name in names}
+    for name, data in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_bytes(data)
+    return files
+
+
+def sums(*contents):
+    """Return what `md5sum` prints for each of these on its standard input."""
+    return "".join(f"{md5(data).hexdigest()}  -\n" for data in contents)
+
+
+def stored(node):
+    """Return the contents of the copies in a node's state directory."""
+    found = []
+    for path in [*node.home.glob("files/*"), *node.home.glob("views/kept/*/*")]:
+        with suppress(FileNotFoundError):
+            found.append(path.read_bytes())
+    return found
+
+
+def await_bound(*nodes, besides=0):
+    """Wait until the copies on some nodes are within the bound."""
+    until(
+        "the copies are within the bound",
+        lambda: all(sum(map(len, stored(n))) <= LIMIT_BYTES + besides for n in nodes),
+    )
+
+
+class Gate:
+    """A point at which tasks wait. `line` is the command for that."""
+
+    def __init__(self, caller):
+        self._began, self._go = caller.shared / "began", caller.shared / "go"
+        began, go = shlex.quote(str(self._began)), shlex.quote(str(self._go))
+        self.line = f"echo >>{began}; until sleep 0.05; test -e {go}; do :; done"
+
+    @property
+    def starts(self):
+        return len(self._began.read_bytes()) if self._began.exists() else 0
+
+    def await_start(self, count=1):
+        until("a task has come to the gate", lambda: self.starts >= count)
+
+    def open(self):
+        self._go.touch()
