@@ -198,6 +198,7 @@ WORKS = {
     "slow": Work(20, 2, slow_machine="old2"),
     "race": Work(20, 2, slow_machine="old2", options="--race"),
     "tables": Tables(32, 2, input=20 * MB, output=MB),
+    "large_tables": Tables(100, 2, input=20 * MB, output=MB),
     "edited": Edited(16, 2, shared=100 * MB),
     "many_files": ManyFiles(32, 2, shared=5000 * SMALL_FILE),
     "chain": Chain(8, 4, output=20 * MB),
@@ -254,13 +255,22 @@ def with_parallel(name, shrink, machines):
         for remark in work.jobs(bed.folder):
             os.sync()
             sent = bed.sent_bytes()
-            seconds = bed.run(work.for_parallel(parallel))
+            seconds = bed.run(work.for_parallel(parallel) + "\ncat /proc/$$/io >../io")
+            counters = (bed.folder.parent / "io").read_text().split()
+            written = int(counters[counters.index("write_bytes:") + 1])
             sent = bed.sent_bytes() - sent
             work.check(bed.folder)
             for machine in bed.machines[1:] if work.shared else ():
                 assert (machine.directory / "scene").exists(), "it has no own copy"
             if remark is not None:
-                _row(name, "GNU parallel", seconds, limit, "", _megabytes(sent))
+                _row(
+                    name,
+                    "GNU parallel",
+                    seconds,
+                    limit,
+                    "",
+                    *map(_megabytes, (sent, written)),
+                )
                 break
 
 
