@@ -292,11 +292,13 @@ def test_tasks_of_a_killed_node_run_again_elsewhere_and_it_comes_back(
 def test_waiting_tasks_start_once_although_a_node_joins_and_one_is_killed(cluster):
     ledger, victim = cluster.ledger, cluster.nodes[0]
     tasks = ["t%d" % i for i in range(100)]
-    victim.add_all([ledger.task(name, 0.4) for name in tasks])
+    # The gate keeps tasks waiting, however long the new node takes to start.
+    victim.add_all([ledger.task(name, 0.4, name in tasks[50:]) for name in tasks])
     until("some tasks have finished", lambda: len(ledger.lines("end")) > 12)
     fourth = cluster.node("127.0.0.29")
     fourth.start()
     until("the new node runs tasks", lambda: ledger.running_on(fourth))
+    ledger.open_gate()
     assert not ledger.extra()
     at = time.time()
     victim.kill9()
