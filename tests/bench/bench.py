@@ -27,7 +27,16 @@ from functools import partial
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-from tests.bench import growth, laptop, laptop_pools, library, pools, views, work
+from tests.bench import (
+    growth,
+    laptop,
+    laptop_pools,
+    last_task,
+    library,
+    pools,
+    views,
+    work,
+)
 from tests.support import releases
 from tests.support.helpers import CHECKOUT, cpu_of, free_port, processes_of, stat_of
 from tests.support.nodes import Member
@@ -532,7 +541,15 @@ BENCHES = {bench.__name__: bench for bench in (*QUICK, million)}
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    long_ones = ["pools", "views", "laptop", "laptop_pools", "growth", "library"]
+    long_ones = [
+        "pools",
+        "views",
+        "laptop",
+        "laptop_pools",
+        "growth",
+        "library",
+        "last_task",
+    ]
     choices = [[], *BENCHES, *work.WORKS, *long_ones]
     parser.add_argument("names", nargs="*", choices=choices, default=[])
     parser.add_argument("--rounds", type=int, default=options.rounds)
@@ -560,7 +577,7 @@ def main():
     if "views" in names:
         print()
         views.measure(options.rounds)
-    for module in laptop, laptop_pools, growth, library:
+    for module in laptop, laptop_pools, growth, library, last_task:
         if module.__name__.rpartition(".")[2] in names:
             print()
             module.measure()

@@ -59,10 +59,10 @@ def fetch_system():
         base_system(*Setup().system, "python3")
 
 
-def called_s(caller, folder, command):
+def called_s(caller, folder, command, timeout=300):
     """Return how long a command takes, without the start of its shell."""
     script = f"TIMEFORMAT=%3R; {{ time {command} 2>&3; }} 3>&2 2>&1"
-    return float(caller.check(script, folder))
+    return float(caller.check(script, folder, timeout))
 
 
 def last_task_s(caller):

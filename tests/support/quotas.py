@@ -4,7 +4,7 @@ from pathlib import Path
 
 TOP = Path("/sys/fs/cgroup")
 # With the usual 100 ms, a busy node would freeze for 80, unlike one on a slow machine.
-PERIOD_US = 20_000
+PERIOD_S = 0.02
 IS_UNIFIED = (TOP / "cgroup.controllers").exists()
 # `ip netns exec` mounts a new /sys, in which a node would not find its quota.
 MOUNT = (
@@ -25,12 +25,12 @@ class Quota:
         enter = 'echo $$ >"$0/cgroup.procs" && exec "$@"'
         self.prefix = ["sh", "-c", enter, str(self._path)]
 
-    def set(self, share):
-        quota_us = round(share * PERIOD_US)
+    def set(self, share, period_s=PERIOD_S):
+        quota_us, period_us = round(share * period_s * 1e6), round(period_s * 1e6)
         if IS_UNIFIED:
-            (self._path / "cpu.max").write_text(f"{quota_us} {PERIOD_US}")
+            (self._path / "cpu.max").write_text(f"{quota_us} {period_us}")
         else:
-            (self._path / "cpu.cfs_period_us").write_text(str(PERIOD_US))
+            (self._path / "cpu.cfs_period_us").write_text(str(period_us))
             (self._path / "cpu.cfs_quota_us").write_text(str(quota_us))
 
     def remove(self):

@@ -1,0 +1,97 @@
+"""Jobs whose last tasks land on slow machines, beside the laptop alone (needs root).
+
+    bash tests/run --bench last_task
+    LAST_TASK_ROWS="misjudged:30 half:30" bash tests/run --bench last_task
+
+A row is CASE, or CASE:SECONDS for another length of a task. Each is the first job of a
+new cluster, without any option. To mislead the forecast, a machine's quota is lowered
+after its node has measured its speed. As in laptop.py, a task computes until it has
+used its processor time, so rows with the same tasks share one local loop.
+"""
+
+import os
+import shlex
+import threading
+from typing import NamedTuple, Tuple
+
+from tests.bench.laptop import SUM, loop_of
+from tests.bench.views import called_s
+from tests.support import netlab
+from tests.support.bare_lan import CALLER, Setup, bare_lan
+
+LINE = SUM.replace("BUSY", "ARGV[1]")
+
+
+class Case(NamedTuple):
+    lengths: Tuple[int, ...] = (1,) * 4  # in multiples of `task_s`
+    laptop: float = 0.9  # its quota
+    others: float = 0.2  # that of each, during the job
+    measured: float = 0  # the same when they start, if it differs
+    collapse: Tuple[float, ...] = ()  # their quota and its period, from mid-task on
+    task_s: float = 15
+
+
+def uneven(position):
+    return Case(tuple(10 if each == position else 1 for each in range(12)))
+
+
+HALF = Case(laptop=0.72, others=0.36)
+CASES = {
+    "slow": Case(),
+    "misjudged": Case(others=0.09, measured=0.9),
+    "long_first": uneven(0),
+    "long_middle": uneven(5),
+    "long_last": uneven(11),
+    "crawl": HALF._replace(collapse=(0.02, 0.05)),
+    # Like a machine that swaps, the node itself stands still for a second at a time.
+    "stall": HALF._replace(collapse=(0.02, 1.0)),
+    "half": HALF,
+    "many": Case((1,) * 80, task_s=3.75),
+}
+
+
+def measure_case(name, case, loops_s):
+    """Print one row. `loops_s` has the local loops that were timed before."""
+    values = [f"{n * case.task_s * case.laptop:.3f}" for n in case.lengths]
+    old, words = Setup(share=case.measured or case.others), " ".join(values)
+    first = CALLER._replace(share=case.laptop)
+    with bare_lan(old, old, old, first=first, is_drained=False) as lan:
+        laptop, folder = lan.first, lan.first.folder("work")
+
+        def limit(*quota):
+            for machine in lan.workers if quota else ():
+                machine.quota.set(*quota)
+
+        def timed(command):
+            seconds = called_s(laptop, folder, command + " >../printed", timeout=3600)
+            assert laptop.check("cat ../printed", folder).split() == values
+            return seconds
+
+        limit(case.others)
+        collapse = threading.Timer(case.task_s, limit, case.collapse)
+        collapse.start()
+        map_s = timed(f"leoronic_map {shlex.quote(LINE)} -- {words}")
+        collapse.join()
+        limit(old.share)
+        rows, tasks = laptop.rows(), (case.laptop, *sorted(values))
+        away = sum(row["node"] != laptop.name for row in rows)
+        told = laptop.check("\n".join(f"leoronic_why {row['id']}" for row in rows))
+        if tasks not in loops_s:
+            loops_s[tasks] = timed(loop_of(LINE, words))
+    cells = [name, f"{case.task_s:g}", f"{loops_s[tasks]:.1f}", f"{map_s:.1f}"]
+    cells += [f"{loops_s[tasks] / map_s:.2f}", away, told.count("has finished first")]
+    print("| %s |" % " | ".join(map(str, cells)), flush=True)
+
+
+def measure():
+    """Print the table."""
+    if netlab.missing():
+        print("last_task: " + netlab.missing())
+        return
+    print("| case | task, s | alone, s | map, s | speed | elsewhere | by copies |")
+    print("|" + "---|" * 7)
+    loops_s = {}
+    for row in os.environ.get("LAST_TASK_ROWS", "").split() or CASES:
+        name, _, seconds = row.partition(":")
+        case = CASES[name]
+        measure_case(name, case._replace(task_s=float(seconds or case.task_s)), loops_s)
