@@ -9,7 +9,7 @@ shared       entries, places, directory_index, view_frames, chunk_cache, served_
 the caller   indexing, exposure, file_source, file_service, kept_versions,
              added_names, added_inodes
 the server   view_server, mounted_trees, fuse, mirror, tracing, trace_file, mount_plan
-the slot     entering, undoing
+the slot     entering, undoing, renaming; seal/ for a sealed copy
 the worker   view_keeper, view_process, known_jobs, caller_link, lending, upper_layers,
              outside_files, outside_writes, withheld_inputs, trace_maker, view_parts,
              job_outlook; node/runs/ uses these

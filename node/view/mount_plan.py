@@ -32,7 +32,6 @@ from records.compat import NamedTuple
 OURS = "/.leoronic"  # in a full view; no listing shows it
 NODE, CALLER, DIRECTORY = f"{OURS}/node", f"{OURS}/caller", f"{OURS}/directory"
 POINT_MODE = 0o1755  # marks a mount point of ours, so that anyone may remove it later
-NAME_CACHE = "/run/nscd"
 
 Step = List[str]
 
@@ -115,7 +114,7 @@ class MountPlanner:
         grafts, links = _grafts(scope, folders, [*shared, self._own.state])
         covers = _covers(scope, [*grafts, *links, self._own.state], sources)
         # It would answer with this machine's users.
-        steps.append(["bind if there", self._empty, NAME_CACHE])
+        steps.append(["bind if there", self._empty, places.NAME_CACHE])
         likenesses = self._make_points(grafts, links)
         for folder in sorted(likenesses, reverse=True):
             likeness = likenesses[folder]

@@ -9,6 +9,7 @@ from typing import Iterable, Iterator
 NODES_FOLDERS = ("/dev", "/proc", "/sys", "/run", "/tmp", "/var/tmp")
 NODES_FILES = ("/etc/resolv.conf", "/etc/hosts")
 SCRATCH, REMOVABLE = ("/tmp", "/var/tmp"), "/run/media"  # within those
+NAME_CACHE = "/run/nscd"
 HOLDERS_OF_DATA = ("/mnt", "/media", "/srv")  # each folder in these is a data folder
 SYSTEM_STATE = ("/etc", "/var")  # The system rewrites files there at any time.
 HOMES = ("/home", "/root", "/Users")

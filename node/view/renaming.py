@@ -76,13 +76,13 @@ def _filter() -> bytes:
     return b"".join(struct.pack("HBBI", *rule) for rule in rules)
 
 
-def listen() -> int:
+def listen(instructions: bytes = b"") -> int:
     """Filter this thread and all that it starts, and return the listener.
 
     Raises OSError. A process can have only one, which WSL2 or a container may own.
     """
     machine, is_wide = os.uname().machine, struct.calcsize("P") == 8
-    rules = ctypes.create_string_buffer(_filter())
+    rules = ctypes.create_string_buffer(instructions or _filter())
     program = struct.pack("HP", len(rules) // 8, ctypes.addressof(rules))
     number = errno.ENOSYS
     for call in (
@@ -201,13 +201,14 @@ class TreeCopy:
             raise Unmovable
 
 
-def _remove(path: str) -> None:
+def remove(path: str) -> None:
+    """Remove a tree, whatever the modes of its folders."""
     if not stat.S_ISDIR(os.lstat(path).st_mode):
         return os.unlink(path)
     if not os.access(path, os.R_OK | os.W_OK | os.X_OK):
         os.chmod(path, 0o700)
     for name in os.listdir(path):
-        _remove(f"{path}/{name}")
+        remove(f"{path}/{name}")
     os.rmdir(path)
 
 
@@ -223,17 +224,21 @@ class Renamer:
         self._refused: list[tuple[Name, int]] = []  # sources, with their inodes
         self._was_interrupted = False
         self._fd = -1  # the listener
+        self._is_over = threading.Event()  # Then no further call is answered.
         self._busy = threading.Lock()
         with self._busy:  # The thread itself must stay unfiltered.
             try:
                 threading.Thread(target=self._serve, daemon=True).start()
             except RuntimeError:
                 raise BlockingIOError("no thread can be started") from None
-            try:
-                self._fd = listen()
-            except OSError as error:
-                if error.errno not in NEVER_LISTENS:
-                    raise
+            self._listen()
+
+    def _listen(self) -> None:
+        try:
+            self._fd = listen()
+        except OSError as error:
+            if error.errno not in NEVER_LISTENS:
+                raise
 
     def begin(self, overlays: list[str]) -> None:
         """In a view: learn which mounts belong to it."""
@@ -267,13 +272,11 @@ class Renamer:
 
     def _serve(self) -> None:
         signal.pthread_sigmask(signal.SIG_BLOCK, range(1, 32))
-        with self._busy:
-            if self._fd < 0:
-                return
         self._has_own_root = not _libc.unshare(CLONE_FS)
-        self._root = os.open("/", O_PATH)
+        if not self._settle_in():
+            return
         _give_up_privileges()
-        while True:
+        while not self._is_over.is_set():
             notice = bytearray(NOTICE.size)
             try:
                 fcntl.ioctl(self._fd, RECEIVE, notice)
@@ -282,7 +285,16 @@ class Renamer:
             except InterruptedError:
                 pass
             except OSError:  # A signal has ended the call, and may not restart it.
-                self._was_interrupted = True
+                self._on_interrupted()
+
+    def _settle_in(self) -> bool:
+        """Wait for the listener, and return whether there is one."""
+        self._root = os.open("/", O_PATH)
+        with self._busy:
+            return self._fd >= 0
+
+    def _on_interrupted(self) -> None:
+        self._was_interrupted = True
 
     def _answer(self, number: int, pid: int, call: int, kind: int, *words: int) -> None:
         _, at, with_flags = CALLS[kind]
@@ -369,9 +381,9 @@ class Renamer:
             error = _error_of_rename(copy, new.path)
         finally:
             if os.path.lexists(copy):
-                _remove(copy)
+                remove(copy)
         if not error:
-            _remove(old.path)
+            remove(old.path)
         return error
 
 

@@ -174,6 +174,7 @@ class ViewKeeper:
 
     def __init__(self, parts: ViewParts) -> None:
         self._parts, self._loop, self.slots = parts, parts.loop, parts.slots
+        self.state_directory = parts.config.home
         self.service = FileService(
             parts.loop, parts.site, self._find_index, parts.config.view, parts.outlook
         )
