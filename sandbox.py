@@ -59,6 +59,7 @@ class RunListener(Protocol):
     """The part of the core that the sandbox reports to (worker.py)."""
 
     killed: dict[str, str]  # runs that are requeued instead of failing, and why
+    failed: set[str]  # runs whose end no second copy may overtake any more
 
     @property
     def offer(self) -> Mapping[str, object]:
@@ -221,7 +222,7 @@ class Sandbox:
         runs.activity = spawn(self._take_turns(runs))
 
     def kill(self, run_key: str, cause: str, grace_s: float) -> None:
-        """End a run: TERM now, KILL after the grace period. That closes its range."""
+        """End a run, as the effect Kill says. That closes its range."""
         for each in list(self._ranges.values()):
             batch = each.batch
             launched = [batch.run, *batch.followers] if batch else []
@@ -230,6 +231,8 @@ class Sandbox:
                 self._close(each)
                 if batch is not None and not batch.followers:
                     _obey(batch)
+        if not grace_s:  # It must be frozen before anyone hears that it has lost.
+            self.supervisor.press()
 
     def on_call_from(self, root: str) -> None:
         """Let no sibling follow the task that has used a `view_root`."""
@@ -326,6 +329,8 @@ class Sandbox:
             execution = self._start(batch, task, slots[0])
             await self._watch(batch, execution)
             refusal = execution.refusal
+            if execution.exit and batch.run.record.needs.allows_copies:
+                self._executor.failed.add(batch.run.key)
         except (OSError, ValueError) as error:
             refusal = describe(error) or "it was stopped"
         finally:
@@ -427,6 +432,8 @@ class Sandbox:
         """Another machine's task is repeated if it runs out of memory here."""
         submitter, latest = record.needs.submitter, self.disks.latest
         execution.oom_kills = latest.oom_kills
+        if execution.slot.binding.is_sealed:
+            execution.large_bytes, execution.may_swap = 0, False
         if submitter and submitter.node != self._executor.offer["lasting_id"]:
             execution.large_bytes = LARGE_SHARE * latest.memory
             may_move = record.may_move_for_memory() and not submitter.is_for_one_machine
@@ -489,10 +496,15 @@ def _obey(batch: RunBatch) -> None:
     """Stop a batch's current run, if there is an order to."""
     if batch.run.stop is None:
         return
+    cause, grace_s = batch.run.stop
     if batch.execution is None:
-        batch.refuse(batch.run.stop[0])
-    elif not batch.execution.is_gone:
-        batch.execution.stop(*batch.run.stop)
+        batch.refuse(cause)
+    elif batch.execution.is_gone:
+        pass
+    elif grace_s:
+        batch.execution.stop(cause, grace_s)
+    else:
+        batch.execution.abort(cause)
 
 
 def _variables_of(run: LocalRun) -> dict[str, str]:

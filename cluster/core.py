@@ -26,7 +26,7 @@ decides, its grants to this node start, records are sent, then facts.
 from __future__ import annotations
 
 from itertools import islice
-from typing import TYPE_CHECKING, Callable, Iterable, Mapping
+from typing import Callable, Iterable, Mapping
 
 from cluster.awaited_outputs import Readers
 from cluster.base import PAUSE_S, Node
@@ -46,17 +46,14 @@ from cluster.scheduling.backlog import Matcher
 from cluster.scheduling.deadends import DeadEnds
 from cluster.scheduling.end_times import REVIEW_S
 from cluster.scheduling.placement import Placement
+from cluster.scheduling.racing import Races
 from cluster.scheduling.scheduler import Scheduler
-from cluster.scheduling.taking_back import to_take_back
 from cluster.working.releasing import Releases
 from cluster.working.worker import Identity
 from records.digests import is_in_place
 from records.keys import NUMBER_MAX, run_order
 from records.needs import File
 from records.record import FINAL, SMALL_BYTES, UNFINISHED, NewTask, Phase, Record, State
-
-if TYPE_CHECKING:
-    from cluster.scheduling.racing import Races
 
 START_S = 3.0  # after a start, the comrades known from before are awaited this long
 MEET_S = 2.0  # a new peer has this long to report which tasks are done
@@ -95,7 +92,7 @@ class Core(Node):
         self._dead_ends = DeadEnds(self.scheduler, self.members, self)
         self.adder = Adder(queue, self.disk, me.writer, me.name, self)
         self._releases = Releases(self.pausing, self.scheduler, self)
-        self._races: Races | None = None  # until a task has --race
+        self._races = Races(self.scheduler, self.placement.transfers, self)
         self._awaited: dict[str, float] = {}  # a comrade's id -> until when
         self._stored_counts = self._stored_speeds = ""
         self._forget_at = self._take_back_at = 0.0
@@ -206,7 +203,7 @@ class Core(Node):
         workers = filter(None, map(self.scheduler.workers.get, local))
         if any(w.waits for w in workers) and self.is_due(self._take_back_at):
             self._take_back_at = self.now + REVIEW_S
-            for worker, run_key in to_take_back(self.scheduler, self.now):
+            for worker, run_key in self._races.to_take_back():
                 if worker.writer == self.me.writer:
                     self.executor.take_back([run_key])
                 elif worker.writer in local:
@@ -241,9 +238,8 @@ class Core(Node):
         self.scheduler.decide(self.now, members.is_gone, members.facts["ballot"])
         self.placement.plan(members.version)
         self.turn_by(self.scheduler.end_times.review_at)
-        if self._races is not None:
-            for key in self._races.decide(members.facts["ballot"]):
-                self.replicas.on_second_grant(key)
+        for key in self._races.decide(members.facts["ballot"]):
+            self.replicas.on_second_grant(key)
         if self.now >= self._forget_at:
             self._purge_excess()
 
@@ -293,7 +289,7 @@ class Core(Node):
         self.deliveries.on_change(record, is_gone=new is None)
         self.readers.on_change(record)
         self.unbounded.on_change(record, new)
-        self._follow_race(record, old, new)
+        self._races.on_change(record, new)
         source = self.replicas.source
         for run_key, run in record.runs.items():
             _, term, leader, _ = run_order(run_key)
@@ -337,17 +333,6 @@ class Core(Node):
             )
             self._version = -1  # So it hears what the others have reported.
         scheduler.countdowns.on_change(record, old, new)
-
-    def _follow_race(
-        self, record: Record, old: State | None, new: State | None
-    ) -> None:
-        if not record.needs.race:
-            return
-        if self._races is None:
-            from cluster.scheduling.racing import Races
-
-            self._races = Races(self.scheduler, self.placement.transfers, self)
-        self._races.on_change(record, old, new)
 
     def _on_trace_demand(self, trace: Trace, is_needed: bool) -> None:
         size, digest = trace.content
@@ -499,8 +484,9 @@ class Core(Node):
         that an unfinished task receives, and the inputs that could remake them.
         """
         needed = {*self.inputs.users, *self.scheduler.traces.needed()}
-        if self._races is not None:
-            needed.update(self._races.undecided_results())
+        for record in self._races.running.values():  # A copy may be about to win.
+            good = (run for run in record.runs.values() if run.is_good)
+            needed.update(content.digest for run in good for content in run.results)
         ancestors = self.chains.ancestors()
         for result in filter(None, ancestors.values()):
             needed.add(result.left.digest)

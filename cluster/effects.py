@@ -58,7 +58,10 @@ class Start(NamedTuple):
 
 
 class Kill(NamedTuple):
-    """Stop a run, with TERM and after the grace period KILL: `executor.on_ended`."""
+    """Stop a run, with TERM and after the grace period KILL: `executor.on_ended`.
+
+    Without a grace period it is frozen and killed, so none of its handlers runs.
+    """
 
     run: str
     cause: str

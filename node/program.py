@@ -72,6 +72,11 @@ def read(path: str) -> bytes:
         return file.read()
 
 
+def source_of(path: str) -> str:
+    """Take a full path, by which update/sources.py knows that the file is needed."""
+    return read(os.path.join(FOLDER, path)).decode()
+
+
 def mode_for(data: bytes) -> int:
     """Return the permissions for a file of the program: scripts are executable."""
     return 0o755 if data.startswith(b"#!") else 0o644

@@ -16,6 +16,7 @@ DELETED = "deleted"  # Unlike other runs that are stopped, it ends and keeps its
 LEASE_ENDED = "the allocation ended"  # the cause when a borrowed node must leave
 CROWDED = "stored files had taken the disk space that it needed"  # why it is requeued
 TAKEN_BACK = "it was waiting for files, and an idle machine is sooner"
+OUTRUN = "a second copy has finished first"
 OUT_OF_MEMORY = "out of memory"
 TOO_OLD = "its processor is too old for "  # is followed by a program
 TIMED_OUT = "time-out"  # is followed by the limit
@@ -87,6 +88,7 @@ class Lack(Enum):
     SERVER = auto()  # the view's server, which has ended
     VERSION = auto()  # a file as it was at the add; no further run could have it
     ROOM = auto()  # for its files, on a diskless node
+    EFFECT = auto()  # one outside its own results, which a sealed copy must not have
     # Only a pool's monitor notices these.
     SHARING = auto()  # the very file that other calls change too
     RIGHTS = (

@@ -149,6 +149,19 @@ class Needs(NamedTuple):
         return self.results is not None
 
     @property
+    def allows_copies(self) -> bool:
+        """Whether a run may get a second copy. Without --race, that is sealed."""
+        submitter, conditions = self.submitter, self.worker_conditions
+        if submitter and (submitter.is_for_one_machine or not submitter.may_repeat):
+            return False
+        if self.race:
+            return all(each.kind is not ConditionKind.IS for each in conditions)
+        if submitter is None or conditions or self.at_most or self.resources:
+            return False
+        uses_nodes_programs = submitter.programs == NODE or submitter.foreign
+        return submitter.serves_views and not (submitter.is_pool or uses_nodes_programs)
+
+    @property
     def worker_conditions(self) -> tuple[Condition, ...]:
         """The conditions that each node decides for itself."""
         if not self.conditions:

@@ -101,7 +101,10 @@ class Detail(TypedDict, total=False):
     node: str  # the name of its worker
     at: float
     why: str  # why it was handed back
-    original: str  # from the grant of a second copy (--race): the key of the first run
+    original: str  # from the grant of a second copy: the key of the first run
+    sealed: bool  # from that grant: the copy may affect nothing but its own results
+    breach: bool  # it could not run in that way, so its job gets no further copies
+    printed: bool  # some of its output is in a pipe or a file, so no copy replaces it
     inherits: int  # from the grant: how many results of earlier tasks it receives
     leads: float  # from the grant of a range's first run: the seconds of work in it
     behind: str  # from the grant of a range's other runs: the key of the first
@@ -225,6 +228,11 @@ class Run(NamedTuple):
         return self.detail.get("original", "")
 
     @property
+    def is_sealed(self) -> bool:
+        """Whether it is a copy that has no effect unless it wins, and is no attempt."""
+        return "sealed" in self.detail
+
+    @property
     def is_borrowed(self) -> bool:
         """Whether its results come from a machine that other people administer."""
         return self.detail.get("borrowed", False)
@@ -312,8 +320,8 @@ class Record:
         self.released = False  # it does not wait for its submitter's programs
         self.brought = ""  # set once its results are delivered: HOME, or a remark
         self.undelivered = ""  # why delivery failed; ignored once `brought` is set
-        # Only with --race; see `is_reserve` and `telling_run`.
-        self.lost_attempt = 0  # the last one whose original run was declared lost
+        # Only with second copies; see `is_reserve` and `telling_run`.
+        self.lost_attempt = 0  # the last one whose original was lost, or gave up
         self.winner = ""  # the key of the success that its home has taken
         self.runs: dict[str, Run] = NO_RUNS
         # Local to this copy; never stored or sent.
@@ -369,12 +377,21 @@ class Record:
         runs = self.runs.items()
         return [run for key, run in runs if key == original or run.original == run_key]
 
+    @property
+    def is_raced(self) -> bool:
+        """Whether it has --race, or has had a sealed copy."""
+        return self.needs.race or any([run.is_sealed for run in self.runs.values()])
+
+    def gives_way(self, run: Run) -> bool:
+        """Return whether a run is stopped as soon as a task needs its room."""
+        return run.is_sealed and self.is_reserve(run)
+
     def is_reserve(self, run: Run) -> bool:
         """Return whether a run is a second copy whose outcome does not count so far.
 
         Nodes may hear of two ends in either order, so a race is decided in one place:
-        by the worker of the original. A copy takes over once that worker has handed its
-        own run back, or has been declared lost.
+        by the worker of the original. A copy takes over once that worker has given its
+        own run up, or has been declared lost.
         """
         original = run.original
         if original not in self.runs or self.runs[original].phase is Phase.RETURNED:
@@ -395,7 +412,7 @@ class Record:
         for key, run in self.runs.items():
             counts_as = Phase.LOST if run.phase is Phase.UNDONE else run.phase
             if counts_as is phase and not (run.is_good or self.is_excused(run)):
-                if not run.is_in_range:
+                if not (run.is_in_range or run.is_sealed and run.phase is Phase.LOST):
                     attempts.add(run_order(key)[0])
         return attempts
 
@@ -430,6 +447,7 @@ class Record:
             for key, run in runs
             if run.phase is not Phase.RETURNED
             and not (run.is_in_range or self.is_excused(run) or self.is_reserve(run))
+            and (run.phase >= Phase.ENDED or not run.is_sealed)
         )
         return max(kept, key=run_order, default=None)
 

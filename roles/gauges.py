@@ -97,7 +97,8 @@ class Gauges:
         offer["fetched"] = self._streams.received_bytes - self._received
         if runs or self._awaited:
             pause_s = max(LOOK_SHARE * (clock() - self._active_at), LOOK_S)
-            self._loop.timers[self._look] = clock() + min(pause_s, LOOK_MOST_S)
+            most_s = LOOK_S if offer["waits"] else LOOK_MOST_S  # Those may be requeued.
+            self._loop.timers[self._look] = clock() + min(pause_s, most_s)
 
     def _is_resting(self, batch: RunBatch) -> bool:
         execution, submitter = batch.execution, batch.run.record.needs.submitter

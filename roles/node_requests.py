@@ -95,8 +95,10 @@ class Requests:
         return {"transfers": [(d.began, d.ended, d.size, d.source) for d in recent]}
 
     async def _live_output(
-        self, stream: Stream, run: str, which: str, offset: int
+        self, stream: Stream, run: str, which: str, offset: int, is_final: bool = False
     ) -> Fields:
-        """Return a piece of the output of a task that is running here."""
+        """Return a piece of a running task's output. `is_final`: for a pipe or file."""
         output = self._owner.sandbox.live_output(run, which)
+        if output and is_final and not self._owner.core.executor.commit_to(run):
+            raise KeyError(run)  # as if it had ended
         return await piece_of(output, offset, self._owner.store.disk)

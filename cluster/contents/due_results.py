@@ -6,8 +6,8 @@ records the outcome. Each directory has its own limit, so one that hangs holds u
 other. The results of a chain are delivered in the chain's order. A job's results are
 held while its inputs are still being read, so that none of them becomes an input.
 
-The home of a task with --race also records which success it takes. A run that returns
-from the other side of a partition then cannot replace the one that the user has.
+The home of a task with a second copy also records which success it takes. A run that
+returns from a partition's other side then cannot replace the one that the user has.
 """
 
 from __future__ import annotations
@@ -65,14 +65,14 @@ class DueResults:
         self._under_way: dict[str, tuple[Home, float]] = {}  # with their weights
         self._retry_at: dict[Home, float] = {}
         self._changed: dict[Home, None] = {}  # homes for the next `flush`
-        self._won: list[str] = []  # tasks with --race that may have a new winner
+        self._won: list[str] = []  # raced tasks that may have a new winner
 
     def on_change(self, record: Record, is_gone: bool) -> None:
         """Follow one change of the queue."""
         key, home = record.key, record.home
         if not home:
             return
-        if record.needs.race:
+        if record.is_raced:
             self._won.append(key)
         if not is_gone and record.is_away:
             self.away[key] = home

@@ -18,9 +18,14 @@ class Runs(Dict[str, Record]):
         super().__init__()
         self._ranges: dict[str, dict[str, Record]] = {}  # all runs, by their range
         self._range_of: dict[str, str] = {}
+        self.copies: dict[str, Record] = {}  # apart, because they give way to tasks
 
     def add(self, run_key: str, record: Record) -> bool:
         """Add or renew a run; return whether it takes further room."""
+        if record.gives_way(record.runs[run_key]):
+            self.copies[run_key] = record
+            return False
+        self.copies.pop(run_key, None)
         first = self._range_of.setdefault(run_key, record.range_of(run_key))
         members = self._ranges.setdefault(first, {})
         is_new, members[run_key] = not members, record
@@ -31,7 +36,7 @@ class Runs(Dict[str, Record]):
     def remove(self, run_key: str) -> bool:
         """Remove a run; return whether it was here."""
         if run_key not in self._range_of:
-            return False
+            return self.copies.pop(run_key, None) is not None
         first = self._range_of.pop(run_key)
         members = self._ranges[first]
         del members[run_key]
@@ -47,7 +52,9 @@ class Runs(Dict[str, Record]):
 
     def each(self) -> list[tuple[str, Record]]:
         """Return all runs, including those that another stands for."""
-        return [item for members in self._ranges.values() for item in members.items()]
+        return [
+            x for runs in (*self._ranges.values(), self.copies) for x in runs.items()
+        ]
 
 
 class Stride(NamedTuple):
@@ -123,16 +130,21 @@ class Worker:
         self.is_open = not (self.draining or self.paused or self.stuck)
         self.fresh.clear()
 
-    def free(self) -> Room:
+    def free(self, counts_copies: bool = False) -> Room:
         """Return what the runs on its machine leave free."""
         cores, memory, disk = self.cores, self.memory, self.free_disk
         for worker in self.machine:
-            for run_key, record in worker.runs.items():
+            runs = (
+                {**worker.runs, **worker.runs.copies} if counts_copies else worker.runs
+            )
+            for run_key, record in runs.items():
                 cores -= record.needs.cores
                 memory -= self.reserved(record)
                 disk -= disk_of_run(record, run_key, worker.lasting_id)
         if self.free_memory is not None:
             fresh = sum([self.reserved(self.runs[run_key]) for run_key in self.fresh])
+            if self.runs.copies and not counts_copies:
+                fresh -= sum(map(self.reserved, self.runs.copies.values()))
             memory = min(memory, self.free_memory - fresh)
         return Room(cores, memory, disk)
 

@@ -30,7 +30,7 @@ from cluster.scheduling.eligibility import (
     OPEN,
     ROOM,
 )
-from cluster.scheduling.outlook import FASTER, Course, LiveRun, Outlook
+from cluster.scheduling.outlook import FASTER, Course, LiveRun, Outlook, RunTime
 from cluster.scheduling.pairing import Board, Pairing, likeness_of
 from cluster.scheduling.speeds import job_of
 from conditions import ConditionKind
@@ -41,8 +41,7 @@ LONG_S = 30.0  # during a longer job, its caller's machine may well be switched 
 SETTLING_S = 10.0  # a younger job seems longer than it is, since all caches are cold
 JUDGING_S = 0.5  # between two estimates of that length
 CAUTION = 1.1  # a slower worker must be in time even if it takes this much longer
-OVERDUE = 3.0  # a run that takes this many times the usual may never end ...
-OVERDUE_S = 600.0  # ... or this long, if no task like it has finished yet
+OVERDUE_S = 600.0  # a run may never end after this, if no task like it has finished
 REVIEW_S, REVIEW_SHARE = 0.05, 0.1  # the next look: after this, or of the job's age
 HOLD_S = 0.25  # the longest for which a comparison is not repeated
 TIE_S = 1e-6
@@ -76,7 +75,7 @@ class EndTimes:
         self.review_at = NEVER  # when a worker that is held back may no longer be
         self._board = board
         self._courses: dict[str, Course] = {}  # by job
-        self._runs: dict[str, LiveRun] = {}  # by key
+        self.runs: dict[str, LiveRun] = {}  # by key
         self._outlooks: dict[str, Outlook] = {}  # by job, until anything changes
         self._outlooks_at = 0.0
         self._yield_by: dict[str, float] = {}  # by job
@@ -96,20 +95,34 @@ class EndTimes:
             course = self._courses[job]
             course.unfinished += (new in UNFINISHED) - (old in UNFINISHED)
             course.most_unfinished = max(course.most_unfinished, course.unfinished)
+            course.has_breach |= any(
+                ["breach" in r.detail for r in record.runs.values()]
+            )
             if old is None:
                 course.scouts.add(record)
             if not course.unfinished:
                 del self._courses[job]
         for run_key, run in record.runs.items():
             if run.phase in LIVING and new in UNFINISHED:
-                live = self._runs.setdefault(run_key, LiveRun(run.worker, now))
+                live = self.runs.setdefault(run_key, LiveRun(run_key, now))
                 if run.phase is Phase.STARTED:
                     live.started_at = min(live.started_at, now)
                 if course is not None:
                     course.runs[run_key] = live
                     course.began_at = min(course.began_at, now)
-            elif self._runs.pop(run_key, None) and course is not None:
+            elif self.runs.pop(run_key, None) and course is not None:
                 _note_end(course, course.runs.pop(run_key), run, now)
+
+    def learn(self, worker: Worker, record: Record, run: Run, now: float) -> None:
+        """Time a success, and estimate the late run that it may have outrun."""
+        board, original = self._board, record.runs.get(run.original)
+        board.speeds.learn(record, worker.name, run.detail, now)
+        loser = original and board.workers.get(original.worker)
+        if loser and run.original in self.runs:
+            time = self.time(Pairing(board, loser, record, now), run.original)
+            if time.age_s > time.usual_s and not time.stalled_s:
+                took_s = time.age_s + time.left_s
+                board.speeds.learn(record, loser.name, {"took": took_s}, now)
 
     def on_workers(self) -> None:
         """Learn that some worker's facts have changed."""
@@ -127,6 +140,11 @@ class EndTimes:
             course = self._courses[job]
             self._outlooks[job] = Outlook(self._board, course, record, caller, now)
         return self._outlooks[job]
+
+    def time(self, pairing: Pairing, run_key: str) -> RunTime:
+        """Return how far a run is, by what its own job has shown."""
+        usual_s = self._board.speeds.expected_s(pairing.record, pairing.worker.name)
+        return self.runs[run_key].time(pairing.worker, usual_s or 0.0, pairing.now)
 
     def _with_caller(self, record: Record, now: float) -> Outlook | None:
         """Return the same, if the caller's machine is an alternative for this task."""
@@ -155,6 +173,8 @@ class EndTimes:
             return True
         if is_warm_worker(pairing.record):
             return self._has_better_place(pairing) or self._awaits_answer(pairing)
+        if _would_waste_a_copy(pairing):
+            return True
         outlook = self._with_caller(pairing.record, pairing.now)
         if outlook is None:
             return self._is_too_slow(pairing)
@@ -235,11 +255,13 @@ class EndTimes:
 
     def _ends_last(self, pairing: Pairing, outlook: Outlook, is_hopeful: bool) -> bool:
         board, worker, record = self._board, pairing.worker, pairing.record
-        is_slower = outlook.pace(worker) > outlook.pace(outlook.caller)
-        is_hopeful &= not is_slower
+        is_cautious = outlook.pace(worker) > outlook.pace(outlook.caller)
+        if outlook.needs_no_margin(pairing):
+            is_cautious, is_hopeful = False, True
+        is_hopeful &= not is_cautious
         end_s = outlook.journey_s(pairing) + outlook.task_s(worker, is_hopeful) - TIE_S
         end_s += outlook.repaying_s(pairing)
-        if is_slower:
+        if is_cautious:
             end_s *= CAUTION
         waiting = max(board.lines.waiting(record), 1)
         most = record.needs.at_most
@@ -288,7 +310,8 @@ class EndTimes:
         self._review_soon(outlook, pairing.now)
         if not (outlook.is_measured or self._board.traces.packs_of(pairing.record)):
             # The caller's first task will show what they are, unless it takes longer.
-            return outlook.task_s(outlook.caller) < outlook.journey_s(pairing)
+            is_short = outlook.task_s(outlook.caller) < outlook.journey_s(pairing)
+            return is_short and not outlook.needs_no_margin(pairing)
         reports = self._board.inventory.by_writer.get(worker.writer, {})
         holdings = (reports.get(file.digest) for file in journeys.absent_packs(pairing))
         return any(not each or each.presence is Presence.COMING for each in holdings)
@@ -333,15 +356,11 @@ class EndTimes:
         return (lambda worker: paces.get(worker.name, 1.0)) if paces else None
 
     def _timely_runs(self, pairing: Pairing) -> int:
-        """Count a worker's runs of a task's job that are not overdue."""
-        typical = self._board.speeds.expected_s(pairing.record, pairing.worker.name)
-        oldest = pairing.now - (OVERDUE_S if typical is None else OVERDUE * typical)
-        job = job_of(pairing.record)
-        return sum(
-            job_of(task) == job and self._runs[run_key].granted_at > oldest
-            for run_key, task in pairing.worker.runs.items()
-            if run_key in self._runs
-        )
+        """Count a worker's runs of a task's job that should end before long."""
+        job, runs = job_of(pairing.record), pairing.worker.runs.items()
+        keys = (key for key, task in runs if job_of(task) == job and key in self.runs)
+        times = (self.time(pairing, key) for key in keys)
+        return sum(each.left_s <= (2 * each.usual_s or OVERDUE_S) for each in times)
 
     # --- safety -----------------------------------------------------------------------
 
@@ -394,6 +413,14 @@ class EndTimes:
         return self._with_caller(record, now) is None
 
 
+def _would_waste_a_copy(pairing: Pairing) -> bool:
+    """A job gains nothing if its caller abandons one of its tasks for another."""
+    record, copies = pairing.record, pairing.worker.runs.copies.values()
+    is_own = bool(copies) and {task.label for task in copies} == {record.label or None}
+    is_bound = record.runs or pairing.standing.avoided  # perhaps to this machine
+    return is_own and not (is_bound or idle_slots(pairing, counts_copies=True))
+
+
 def _note_end(course: Course, live: LiveRun, run: Run, now: float) -> None:
     if run.phase is Phase.ENDED:
         was_warm = course.warm_since.setdefault(run.worker, now) <= live.granted_at
@@ -402,12 +429,18 @@ def _note_end(course: Course, live: LiveRun, run: Run, now: float) -> None:
         course.waits_s[run.worker] = now - live.granted_at
 
 
-def idle_slots(pairing: Pairing) -> int:
+def idle_slots(pairing: Pairing, counts_copies: bool = False) -> int:
     """Count the tasks like this one that a worker could start now."""
     worker, record = pairing.worker, pairing.record
     if worker.is_full() or not pairing.passes(ROOM):
         return 0
-    room, needs = worker.free(), record.needs
+    room, needs = worker.free(counts_copies), record.needs
+    if counts_copies and worker.runs.copies:
+        is_short = room.memory < worker.reserved(record) or room.disk < pairing.disk
+        if is_short or any(
+            map(Record.is_alone, (record, *worker.runs.copies.values()))
+        ):
+            return 0
     idle = 1 if record.is_alone() else room.cores // needs.cores
     reserved = pairing.board.peaks.reserved(record)
     if reserved:

@@ -186,9 +186,8 @@ class Lines:
             self.move(record, None)
         before, runs = self._runs.pop(record.key, 0), 0
         if new is not None:
-            runs = sum(
-                [r.phase in LIVING and not r.is_queued for r in record.runs.values()]
-            )
+            living = (run for run in record.runs.values() if run.phase in LIVING)
+            runs = sum([not (run.is_queued or record.gives_way(run)) for run in living])
         if runs:
             self._runs[record.key] = runs
         tasks = bool(runs or new in UNFINISHED) - bool(before or old in UNFINISHED)

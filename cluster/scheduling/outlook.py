@@ -1,9 +1,9 @@
 """When the tasks of one job would end on each worker (D22). Pure (D6).
 
 A task is expected to take as long as the finished ones of its job, or else of the last
-job of its line, and then at least as long as the oldest run has taken so far. A run
-that is late by some time is expected to need that time again. So the longer a first
-task runs, the more a cold start elsewhere may cost.
+job of its line, and then at least as long as the oldest run has taken so far. So the
+longer a first task runs, the more a cold start elsewhere may cost. `RunTime` is the one
+model of a run in progress, for placing, copying, taking back and the time left.
 """
 
 from __future__ import annotations
@@ -14,21 +14,42 @@ from cluster.scheduling.capacity import Worker
 from cluster.scheduling.pairing import Board, Pairing
 from cluster.scheduling.scouts import Scouts
 from cluster.scheduling.speeds import START_S, JobKind, JobSpeeds
+from records.compat import NamedTuple
 from records.record import Record
+from records.ways import Way
 
 FASTER = 1.25  # smaller differences in speed are ignored
 PREPARING_S = 2.0  # a run that has not started after this counts as running
+SHORT_S = 2.0  # shorter tasks are not worth a sealed copy
 HOPED_S = 30.0  # fast workers get inputs as for such tasks, until one has ended
+
+
+class RunTime(NamedTuple):
+    """How far a run is, in seconds."""
+
+    usual_s: float  # for such a task on its worker; 0 if that is unknown
+    age_s: float  # in which it has worked
+    stalled_s: float = 0.0  # for which it is expected to stand still
+
+    @property
+    def left_s(self) -> float:
+        """A run that is late by some time is expected to need that time again."""
+        return self.stalled_s + abs(self.usual_s - self.age_s)
 
 
 class LiveRun:
     """When this comrade heard of a run's grant, and of its start."""
 
-    __slots__ = "writer granted_at started_at".split()
+    def __init__(self, key: str, now: float) -> None:
+        self.key, self.granted_at, self.started_at = key, now, now + PREPARING_S
+        self.copy_at = now  # It gets no second copy before this.
 
-    def __init__(self, writer: str, now: float) -> None:
-        self.writer, self.granted_at = writer, now
-        self.started_at = now + PREPARING_S
+    def time(self, worker: Worker, usual_s: float, now: float) -> RunTime:
+        """A frozen run may never end, and a fetching one may wait as long again."""
+        waited_s = worker.waits.get(self.key, 0.0)
+        stalled_s = waited_s if self.key in worker.fetching else 0.0
+        age_s = max(now - self.started_at - waited_s, 0.0)
+        return RunTime(usual_s, age_s, NEVER if worker.paused else stalled_s)
 
 
 class Course:
@@ -43,6 +64,7 @@ class Course:
         self.warm_since: dict[str, float] = {}  # writer -> the end of its first run
         self.waits_s: dict[str, float] = {}  # writer -> what its next run will wait
         self.is_long, self.judged_at = False, -NEVER
+        self.has_breach = False  # A sealed copy has tried to have an effect.
         self.scouts = Scouts()
 
 
@@ -67,8 +89,8 @@ class Outlook:
         self._result_bytes = job.result_bytes / job.count if job else 0.0
         self._usual_s = self._size_s = board.speeds.size_s(job, now) if job else START_S
         if not (own and record.label):
-            at_home = (key for key in caller.runs if key in course.runs)
-            oldest_s = max((self.age_s(caller, key) for key in at_home), default=0.0)
+            at_home = filter(None, map(course.runs.get, caller.runs))
+            oldest_s = max((r.time(caller, 0, now).age_s for r in at_home), default=0.0)
             self._size_s = max(self._size_s, oldest_s / self.pace(caller))
 
     def _exact_pace(self, worker: Worker) -> float:
@@ -89,18 +111,22 @@ class Outlook:
         least_s = HOPED_S if is_hopeful and not self.is_measured else 0.0
         return max(self._size_s, least_s) * self.pace(worker)
 
-    def age_s(self, worker: Worker, run_key: str) -> float:
-        """Return how long a run has worked."""
-        started_at = self.course.runs[run_key].started_at
-        return max(self._now - started_at - worker.waits.get(run_key, 0.0), 0.0)
-
     def left_s(self, worker: Worker, run_key: str, is_hopeful: bool = False) -> float:
         """Return how much longer a run will take."""
         if is_hopeful and not self.is_measured:
             return self.task_s(worker, is_hopeful)
-        wait_s = worker.waits.get(run_key, 0.0) if run_key in worker.fetching else 0.0
         usual_s = self._usual_s * self.pace(worker)
-        return wait_s + abs(usual_s - self.age_s(worker, run_key))
+        return self.course.runs[run_key].time(worker, usual_s, self._now).left_s
+
+    def gets_copies(self, pairing: Pairing) -> bool:
+        """Return whether the caller would copy a late run of a task."""
+        way = Pairing(pairing.board, self.caller, pairing.record, self._now).choice.way
+        can_seal = way is Way.LOCAL and not self.caller.viewless
+        return pairing.needs.allows_copies and can_seal and not self.course.has_breach
+
+    def needs_no_margin(self, pairing: Pairing) -> bool:
+        """Return whether a copy would make up for a wrong forecast."""
+        return self.task_s(self.caller) >= SHORT_S and self.gets_copies(pairing)
 
     def is_warm(self, worker: Worker) -> bool:
         """Return whether a worker has finished a task of this job."""

@@ -1,197 +1,170 @@
-"""--race: when a second copy of a running task starts, and where. Pure (D6).
+"""What an idle core does about a late run (D22). Pure (D6).
 
-The leader decides this. A core loads the module when it first sees such a task.
+It starts a second copy of the run that should end last, by outlook.RunTime:
 
-1. A copy gets only a core that no waiting task could use, on another machine.
-2. It starts if it should end well before the original. A task is expected to take as
-   long as the finished tasks of its job, scaled by the speed of its node. A run that is
-   late by some time is expected to need that time again, and a frozen one never to end.
-3. If no task of the job has finished, a run is assumed to be half done.
-4. The run that would end last is served first, by the fastest worker.
-5. A task has at most two live runs, and COPIES_MAX copies in all, on different workers.
+1. The caller's machine trusts no forecast. It copies any run on another machine, unless
+   the task is short, or that machine has shown in this job that it will be sooner.
+2. With --race, any other machine does so if its copy should end well before.
 
-`Record.is_reserve` decides which success counts, and worker.py what a failure means.
+Without --race the copy is sealed, and gives way to tasks. With it, a copy gets only a
+core that no waiting task could use. working/rivalry.py decides which run counts.
+
+A run that has done little but wait for files is taken back instead.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
-from math import exp, inf, log
+from collections import Counter
 from typing import Iterator
 
 from cluster.frames import Ballot
 from cluster.owner import Owner
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copy_orders import CopyOrders, Urgency
-from cluster.scheduling.eligibility import FAVOUR, FIT, HISTORY, INPUTS, OPEN, ROOM
-from cluster.scheduling.outlook import FASTER
+from cluster.scheduling.eligibility import INPUTS
+from cluster.scheduling.end_times import REVIEW_S, WILLING, idle_slots
+from cluster.scheduling.journeys import is_beside
+from cluster.scheduling.outlook import FASTER, SHORT_S, RunTime
 from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.scheduler import Scheduler
-from cluster.scheduling.speeds import JOBS_MAX, SHORTEST_S, Samples, job_of
-from conditions import ConditionKind
-from records.compat import NamedTuple
+from records.ended import CauseKind, was_returned
 from records.keys import run_order
 from records.record import Phase, Record, State
 
-COPIES_MAX = 3  # of one task; a copy may fail, be void or lose its node
-GAIN_S = 0.5  # a copy must save this much, to pay for its start and the original's stop
-REVIEW_S = 0.1  # the least time between two looks at the runs
-REVIEW_SHARE = 0.05  # of a run's age: how soon it is looked at again
-
-# SPEED is left out, because it compares workers for the waiting tasks.
-FOR_A_COPY = (*OPEN, *ROOM, *FIT, *HISTORY, *FAVOUR)
-
-
-class Original(NamedTuple):
-    """A run that may get a copy, with its estimates in seconds."""
-
-    left_s: float  # until it ends
-    size_s: float  # for the whole task, on a node of average speed
-    run_key: str
-    record: Record
+COPIES_MAX = 3  # of a task with --race; a copy may fail, be void or lose its node
+GAIN_S = 0.5  # moving a task must save this much, to pay for a start and a stop
 
 
 class Races:
-    """The running tasks that have --race, and the durations of their jobs."""
+    """The running tasks that may get a copy."""
 
-    def __init__(
-        self, scheduler: Scheduler, transfers: CopyOrders, owner: Owner
-    ) -> None:
-        self._scheduler, self._transfers, self._owner = scheduler, transfers, owner
-        self._running: dict[str, Record] = {}  # by key
-        self._started: dict[str, dict[str, float]] = {}  # task -> run -> since when
-        # By job, then by node. Unlike Speeds, this includes short and cold runs.
-        self._durations: dict[str, dict[str, Samples]] = {}
+    def __init__(self, board: Scheduler, transfers: CopyOrders, owner: Owner) -> None:
+        self._board, self._transfers, self._owner = board, transfers, owner
+        self.running: dict[str, Record] = {}  # by key
+        self._copiers: set[str] = set()  # their callers' lasting ids; '' for anyone
         self._review_at = 0.0
 
-    def on_change(self, record: Record, old: State | None, new: State | None) -> None:
-        """Follow one change of a task that has --race."""
-        self._running.pop(record.key, None)
-        started = self._started.pop(record.key, {})
-        if new is State.RUNNING and _may_move(record):
-            self._running[record.key] = record
-            self._started[record.key] = {
-                run_key: started.get(run_key, self._owner.now)
-                for run_key, run in record.runs.items()
-                if run.phase is Phase.STARTED
-            }
-        elif new is State.DONE and old is not new:
-            self._learn(record)
+    def on_change(self, record: Record, new: State | None) -> None:
+        """Follow one change of the queue."""
+        self.running.pop(record.key, None)
+        if new is State.RUNNING and record.needs.allows_copies:
+            self.running[record.key], caller = record, record.needs.submitter
+            self._copiers.add(caller.node if caller and not record.needs.race else "")
+        elif not self.running:
+            self._copiers.clear()
 
-    def _learn(self, record: Record) -> None:
-        job, detail = job_of(record), record.runs[record.telling_run() or ""].detail
-        nodes = self._durations[job] = self._durations.pop(job, defaultdict(Samples))
-        seconds = max(detail.get("took", 0.0), SHORTEST_S)
-        nodes[detail.get("node", "")].add(log(seconds))
-        if len(self._durations) > JOBS_MAX:
-            del self._durations[next(iter(self._durations))]
-
-    def undecided_results(self) -> Iterator[str]:
-        """Yield the digests of results whose original has yet to be stopped."""
-        for record in self._running.values():
-            for run in record.runs.values():
-                if run.is_good:
-                    yield from (content.digest for content in run.results)
-
-    # --- what a leader decides --------------------------------------------------------
-
-    def decide(self, ballot: Ballot) -> list[str]:
-        """Grant the worthwhile copies, or order their inputs; return those granted."""
-        now = self._owner.now
-        if not self._running or not self._owner.is_due(self._review_at):
-            return []
-        idle = list(filter(self._is_spare, self._scheduler.workers.values()))
-        if not idle:
-            return []
+    def decide(self, ballot: Ballot) -> Iterator[str]:
+        """As a leader: grant copies, or order their inputs. Yield the tasks' keys."""
+        board, now = self._board, self._owner.now
+        workers = board.workers.values() if self.running else ()
+        idle = [w for w in workers if not self._copiers.isdisjoint(("", w.lasting_id))]
+        idle = [w for w in idle if w.is_open and w.free(counts_copies=True).cores > 0]
+        if not idle or not self._owner.is_due(self._review_at):
+            return
         self._review_at = now + REVIEW_S
-        idle.sort(key=lambda w: (self._pace(w.name), -w.free().cores, w.name, w.writer))
-        originals = sorted(self._originals(), key=lambda o: (-o.left_s, o.record))
-        granted = []
-        for original in originals:
-            worker = next((w for w in idle if self._is_worthwhile(original, w)), None)
-            if worker is None:
-                continue
-            record, run_key = original.record, original.run_key
-            if INPUTS.forbids(Pairing(self._scheduler, worker, record, now)):
-                self._fetch_inputs(record, worker)
-                idle.remove(worker)  # It gets the inputs of one task at a time.
-            else:
-                self._scheduler.grant([record], worker, now, ballot, original=run_key)
-                granted.append(record.key)
-        return granted
+        idle.sort(key=lambda w: (-board.speed_of(w, now), -w.free().cores, w.name))
+        late = sorted(self._originals(idle), key=lambda o: (-o[1].left_s, o[0].record))
+        for there, time in late:
+            record, (run_key,) = there.record, there.record.living()
+            pairings = (Pairing(board, w, record, now) for w in idle)
+            here = next((p for p in pairings if self._would_copy(p, there, time)), None)
+            if here is not None and INPUTS.forbids(here):
+                for file in here.whole_inputs:
+                    if here.worker.writer not in self._transfers.keepers(file.digest):
+                        self._transfers.start(file, here.worker, Urgency.FEED)
+                idle.remove(here.worker)  # It gets the inputs of one task at a time.
+            elif here is not None:
+                pause_s = GAIN_S * 2 ** len(record.rivals(run_key))  # if it is dropped
+                board.end_times.runs[run_key].copy_at = now + pause_s
+                board.grant([record], here.worker, now, ballot, original=run_key)
+                yield record.key
 
-    def _is_spare(self, worker: Worker) -> bool:
-        """Return whether a worker has a core that no waiting task could use."""
-        scheduler = self._scheduler
-        if worker.is_full() or not scheduler.is_settled:
-            return False
-        return not any(scheduler.fits(worker, r) for r in scheduler.next_in_line())
-
-    def _pace(self, node: str) -> float:
-        return self._scheduler.speeds.pace(node, self._owner.now)
-
-    def _originals(self) -> Iterator[Original]:
+    def _originals(self, idle: list[Worker]) -> Iterator[tuple[Pairing, RunTime]]:
         """Yield the runs that may get a copy, and schedule the next look at them."""
-        now = self._owner.now
-        for key, record in self._running.items():
-            for run_key, since in self._started[key].items():
-                if _may_be_copied(record, run_key):
-                    age_s = now - since
-                    self._owner.turn_by(now + max(REVIEW_S, REVIEW_SHARE * age_s))
-                    yield self._estimate(record, run_key, age_s)
+        board, now = self._board, self._owner.now
+        for record in self.running.values():
+            run_key, caller = record.living()[0], board.caller_of(record)
+            worker = board.workers.get(record.runs[run_key].worker)
+            if worker is None or not _may_be_copied(record, run_key):
+                continue
+            if record.needs.race or (caller in idle and not is_beside(worker, caller)):
+                live = board.end_times.runs[run_key]
+                there = Pairing(board, worker, record, now)
+                self._owner.turn_by(now + REVIEW_S * (1 + now - live.granted_at) ** 0.5)
+                if now >= live.copy_at:
+                    yield there, board.end_times.time(there, run_key)
 
-    def _estimate(self, record: Record, run_key: str, age_s: float) -> Original:
-        run = record.runs[run_key]
-        pace = self._pace(run.detail.get("node", ""))
-        size_s = self._usual_s(record) or 2 * age_s / pace
-        worker = self._scheduler.workers.get(run.worker)
-        is_frozen = worker is not None and worker.paused
-        left_s = inf if is_frozen else abs(size_s * pace - age_s)
-        return Original(left_s, size_s, run_key, record)
-
-    def _usual_s(self, record: Record) -> float | None:
-        """Return the geometric mean of a job's durations, for an average node."""
-        nodes = self._durations.get(job_of(record))
-        if nodes is None:
-            return None
-        total = sum(s.count * (s.mean - log(self._pace(n))) for n, s in nodes.items())
-        return exp(total / sum(samples.count for samples in nodes.values()))
-
-    def _is_worthwhile(self, original: Original, worker: Worker) -> bool:
-        """Return whether a worker may run a copy, and should end it sooner."""
-        copy_s, record = original.size_s * self._pace(worker.name), original.record
-        if original.left_s < FASTER * copy_s + GAIN_S:
+    def _would_copy(self, here: Pairing, there: Pairing, time: RunTime) -> bool:
+        board, worker, record = self._board, here.worker, here.record
+        if not (self._is_spare(here) if record.needs.race else here.is_at_home):
             return False
-        runs = record.runs.values()
-        tried = {r.worker for r in runs if "at" in r.detail or r.phase is Phase.STARTED}
-        if any(neighbour.writer in tried for neighbour in worker.machine):
-            return False
-        pairing = Pairing(self._scheduler, worker, record, self._owner.now)
-        return pairing.passes(FOR_A_COPY) and all(
-            self._transfers.may_receive(worker, file.digest, Urgency.FEED)
-            for file in self._scheduler.inputs.bulky.get(record.key, ())
+        theirs, ours = (board.speed_of(p.worker, p.now) for p in (there, here))
+        copy_s = board.speeds.expected_s(record, worker.name)
+        copy_s = copy_s or 2 * time.age_s * theirs / ours  # as if it were half done
+        is_due = record.needs.race and time.left_s >= FASTER * copy_s + GAIN_S
+        outlook = board.end_times.outlook(record, here.now)
+        if outlook and here.is_at_home and outlook.gets_copies(here):
+            is_proven = outlook.is_warm(there.worker)
+            is_sooner = is_proven and time.age_s < time.usual_s and time.left_s < copy_s
+            is_short = max(copy_s, time.age_s + time.left_s) < SHORT_S
+            is_due |= not (is_sooner or is_short or is_beside(there.worker, worker))
+        return (
+            is_due
+            and here.passes(WILLING)
+            and idle_slots(here, counts_copies=True) > 0
+            and all(
+                self._transfers.may_receive(worker, file.digest, Urgency.FEED)
+                for file in here.whole_inputs
+                if not board.inventory.has(worker.writer, file.digest)
+            )
         )
 
-    def _fetch_inputs(self, record: Record, worker: Worker) -> None:
-        pairing = Pairing(self._scheduler, worker, record, self._owner.now)
-        for file in pairing.whole_inputs:
-            if worker.writer not in self._transfers.keepers(file.digest):
-                self._transfers.start(file, worker, Urgency.FEED)
+    def _is_spare(self, here: Pairing) -> bool:
+        """An unsealed copy needs a new machine, for which no task waits."""
+        board, worker, runs = self._board, here.worker, here.record.runs.values()
+        tried = {r.worker for r in runs if "at" in r.detail or r.phase < Phase.LOST}
+        if not board.is_settled or any(w.writer in tried for w in worker.machine):
+            return False
+        return not any(board.fits(worker, task) for task in board.next_in_line())
 
-
-def _may_move(record: Record) -> bool:
-    """Return whether a task may run twice, and is not meant for one machine."""
-    submitter = record.needs.submitter
-    if submitter and (submitter.is_for_one_machine or not submitter.may_repeat):
-        return False
-    return all(each.kind is not ConditionKind.IS for each in record.needs.conditions)
+    def to_take_back(self) -> Iterator[tuple[Worker, str]]:
+        """Yield the runs that mostly wait for files, if an idle core is sooner."""
+        board, workers, now = self._board, self._board.workers.values(), self._owner.now
+        runs = {key: w for w in workers for key in w.waits if key in w.runs}
+        promised: Counter[Worker] = Counter()  # idle slots
+        for run_key, worker in sorted(runs.items()):
+            record = worker.runs[run_key]
+            outlook = _may_take_back(record) and board.end_times.outlook(record, now)
+            if not outlook or board.lines.waiting(record):
+                continue
+            left_s = outlook.left_s(worker, run_key) - GAIN_S
+            for other in (w for w in workers if w is not worker):
+                here = Pairing(board, other, record, now)
+                if (
+                    (other is outlook.caller or outlook.is_warm(other))
+                    and idle_slots(here, counts_copies=True) > promised[other]
+                    and here.passes((INPUTS, *WILLING))
+                    and left_s > outlook.journey_s(here) + outlook.task_s(other)
+                ):
+                    promised[other] += 1
+                    yield worker, run_key
+                    break
 
 
 def _may_be_copied(record: Record, run_key: str) -> bool:
     """Return whether a run is alone, and its worker could still decide a race."""
+    run, copies = record.runs[run_key], [r for r in record.runs.values() if r.original]
     if record.living() != [run_key] or run_order(run_key)[0] <= record.lost_attempt:
         return False
-    copies = [run for run in record.runs.values() if run.original]
-    if record.runs[run_key].original or len(copies) >= COPIES_MAX:
+    if run.original or run.is_in_range or "printed" in run.detail:
         return False
-    return not any(run.is_good for run in record.rivals(run_key))
+    has_ended = any("exit" in each.detail for each in record.rivals(run_key))
+    return not (has_ended or (record.needs.race and len(copies) >= COPIES_MAX))
+
+
+def _may_take_back(record: Record) -> bool:
+    submitter, runs = record.needs.submitter, record.runs.values()
+    if not (submitter and submitter.may_repeat and record.state is State.RUNNING):
+        return False
+    is_first = not any(was_returned(run, CauseKind.TAKEN_BACK) for run in runs)
+    return is_first and len(record.living()) == 1

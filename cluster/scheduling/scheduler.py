@@ -125,14 +125,14 @@ class Scheduler(Backlog):
         self._note_outcome(worker, record, run, now)
         if run.evidence.blame or run.evidence.missed or run.is_unstarted:
             return
-        if run.phase is Phase.RETURNED:
+        if run.phase is Phase.RETURNED and not run.is_sealed:
             # With many workers, refusals would otherwise use up RUNS_MOST in minutes.
             is_hopeless = len(record.runs) > RUNS_MOST / 6
             refusers = self.workers.values() if is_hopeless else [worker]
             for refuser in refusers:
                 self._refuse(refuser, record.key, run.detail.get("why", ""), now)
         elif run.is_good and not is_warm_worker(record):  # Its script sets its length.
-            self.speeds.learn(record, worker.name, run.detail, now)
+            self.end_times.learn(worker, record, run, now)
 
     def _note_outcome(
         self, worker: Worker, record: Record, run: Run, now: float
@@ -162,7 +162,7 @@ class Scheduler(Backlog):
         """Learn the facts and the name of each worker that is present, by writer."""
         has_newcomer = not present.keys() <= self.workers.keys()
         self.workers = {w: one for w, one in self.workers.items() if w in present}
-        self.runs = {w: runs for w, runs in self.runs.items() if runs or w in present}
+        self.runs = {w: r for w, r in self.runs.items() if w in present or r.each()}
         machines: dict[str, list[Worker]] = {}
         for writer, (facts, name) in present.items():
             worker = self.workers.get(writer)
@@ -443,7 +443,8 @@ class Scheduler(Backlog):
         self, now: float, is_gone: Callable[[str], bool], ballot: Ballot
     ) -> None:
         """Declare the runs of gone workers lost; grant tasks, to the idlest first."""
-        for writer in [w for w, runs in self.runs.items() if runs and is_gone(w)]:
+        busy = [writer for writer, runs in self.runs.items() if runs or runs.copies]
+        for writer in filter(is_gone, busy):
             self.lose(writer)
         self.end_times.review_at = NEVER
         free = list(self.workers.values()) if self.ready else []
@@ -458,7 +459,7 @@ class Scheduler(Backlog):
         for run_key, record in self._runs_of(writer).each():
             run = record.runs.get(run_key)  # A misbehaving peer may have replaced it.
             if run is not None and run.phase in LIVING:
-                if record.needs.race and not run.original:
+                if record.is_raced and not run.original:
                     self.queue.change(record.key, "lost_attempt", run_order(run_key)[0])
                 self.queue.advance(record.key, run_key, Phase.LOST)
 
@@ -499,6 +500,8 @@ class Scheduler(Backlog):
         """Add a run of a task, or a range. A second copy names its `original`."""
         terms = self._terms(worker, tasks[0], now)
         place: dict[str, object] = {"original": original} if original else {}
+        if original and not tasks[0].needs.race:
+            place["sealed"] = True
         if tasks[1:]:
             place["leads"] = ranges.work_s(Pairing(self, worker, tasks[0], now))
         first = self._add_run(tasks[0], worker, ballot, {**terms, **place})

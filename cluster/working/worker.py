@@ -21,9 +21,8 @@ The runs of a range (scheduling/ranges.py) take the room of one. The sandbox giv
 its turn. One that was declared LOST is not refuted, since it may never have started.
 A *cancelled* task is deleted here, unless its run turns out to have ended by itself.
 
-A second copy (--race) and its original are *rivals*, and not duplicates. The original
-is stopped when the copy has succeeded, and the copy when the original has ended. A run
-that fails while its rival may still succeed is handed back, so only the last one fails.
+rivalry.py has the rules for second copies. A leader grants tasks as if there were no
+sealed copies, so a grant may have to wait here until one has been killed.
 """
 
 from __future__ import annotations
@@ -35,12 +34,14 @@ from cluster.effects import Check, Kill, Start, Want
 from cluster.frames import Offer, Processor, clipped
 from cluster.owner import Owner
 from cluster.scheduling.verdicts import verdict_on
+from cluster.working import rivalry
+from cluster.working.rivalry import SUPERFLUOUS, unwanted
 from conditions import Condition
 from records.compat import NamedTuple
-from records.ended import DELETED, HANDED_BACK, OUT_OF_MEMORY, TAKEN_BACK, Ended
+from records.ended import DELETED, HANDED_BACK, OUT_OF_MEMORY, OUTRUN, TAKEN_BACK, Ended
 from records.keys import run_order
 from records.needs import File
-from records.record import LIVING, UNFINISHED, Detail, Phase, Record, State
+from records.record import LIVING, UNFINISHED, Detail, Phase, Record
 from records.submitter import VARIABLES_NAME
 from records.ways import Way, way_of
 from taskqueue import Queue
@@ -57,8 +58,6 @@ PROVEN_MAX = 8  # jobs that are remembered to have succeeded here
 
 # Why a run was stopped or handed back, besides DELETED and HANDED_BACK.
 DUPLICATE = "a duplicate: the same task started earlier on another node"
-SUPERFLUOUS = "the task has already finished"
-OUTRUN = "a second copy has finished first"
 SUSPENDED = "its node was suspended or overloaded for a while"
 STALE = "granted by a leader of an older term"
 ELSEWHERE = "granted by a leader that did not know of another run"
@@ -118,6 +117,8 @@ class RunKeeper:
         self.ranges: dict[str, set[str]] = {}  # the same runs, by their range's first
         self._range_of: dict[str, str] = {}
         self.killed: dict[str, str] = {}  # runs that are being stopped -> why
+        self._sealed: dict[str, None] = {}  # those of its runs, the youngest last
+        self.failed: set[str] = set()  # runs whose files the sandbox is collecting
         self.term = 0  # grants of lower terms are stale
         self.is_stopping = False
         self.hindrance = ""  # why the grants received so far must not start
@@ -188,6 +189,9 @@ class RunKeeper:
             [k for k, key in self.mine.items() if key in gone] if gone else ()
         ):
             self.kill(run_key, SUPERFLUOUS, KILL_GRACE_S)
+        if self.offer["paused"] or self.offer["draining"] or self.offer["stuck"]:
+            for run_key in self._giving_way():
+                self.kill(run_key, rivalry.WITHDRAWN, 0.0)
         self.hindrance = HANDED_BACK if self.is_stopping else ""
 
     def stop_awaiting(self, digest: str) -> None:
@@ -202,21 +206,27 @@ class RunKeeper:
         if run.phase is Phase.LOST and not is_given_up:
             self._advance(record.key, run_key, Phase.STARTED)
         why = unwanted(record, run_key) or (RANGE_LOST if is_given_up else "")
-        others = _duplicates(record, run_key)
+        others = rivalry.duplicates(record, run_key)
         started = (key for key in others if record.runs[key].phase is Phase.STARTED)
         if any(run_order(key) < run_order(run_key) for key in started):
             why = why or DUPLICATE
-        if why:
-            self.kill(run_key, why, KILL_GRACE_S)
+        if why and not (why == OUTRUN and run_key in self.failed):
+            is_abrupt = rivalry.ends_unnoticed(record, run_key, why)
+            self.kill(run_key, why, 0.0 if is_abrupt else KILL_GRACE_S)
+            if is_abrupt and self.killed[run_key] == OUTRUN:
+                # The copy counts at once, since a slow machine is slow to clean up too.
+                self._queue.change(record.key, "lost_attempt", run_order(run_key)[0])
 
     def _look_at_grant(self, record: Record, run_key: str) -> None:
         """Start a run, hand its grant back, or leave it for the next turn."""
         attempt, term, leader, _ = run_order(run_key)
+        is_follower = record.range_of(run_key) in self.ranges
+        copies = [] if record.runs[run_key].is_sealed else self._giving_way()
         if term < self.term:
             why = STALE
-        elif _runs_elsewhere(record, run_key):
+        elif rivalry.runs_elsewhere(record, run_key):
             why = ELSEWHERE
-        elif not (record.range_of(run_key) in self.ranges or self._has_room(record)):
+        elif not (is_follower or self._has_room(record, without=copies)):
             why = NO_ROOM
         else:
             why = self.hindrance or self.offer["stuck"] or self.offer["paused"]
@@ -232,12 +242,37 @@ class RunKeeper:
             self._advance(record.key, run_key, Phase.RETURNED, why=why)
         elif lacked or (leader == self.writer and self._awaits_witness(record)):
             self.changed.add(record.key)
+        elif not is_follower and self._displaces(record, copies):
+            self.changed.add(record.key)
         else:
-            self.mine[run_key] = record.key
-            first = self._range_of[run_key] = record.range_of(run_key)
-            self.ranges.setdefault(first, set()).add(run_key)
-            units = self._take_units(record, run_key)
-            self._owner.emit(Start(run_key, record, attempt, units))
+            self._start(record, run_key, attempt)
+
+    def _start(self, record: Record, run_key: str, attempt: int) -> None:
+        if record.runs[run_key].is_sealed:
+            self._sealed[run_key] = None
+        self.mine[run_key] = record.key
+        first = self._range_of[run_key] = record.range_of(run_key)
+        self.ranges.setdefault(first, set()).add(run_key)
+        units = self._take_units(record, run_key)
+        self._owner.emit(Start(run_key, record, attempt, units))
+
+    def _giving_way(self) -> list[str]:
+        tasks = ((key, self._queue.records.get(self.mine[key])) for key in self._sealed)
+        return [key for key, task in tasks if task and task.gives_way(task.runs[key])]
+
+    def _displaces(self, record: Record, copies: list[str]) -> bool:
+        """Kill a sealed copy if a task lacks room; return whether it has to wait."""
+        if not copies:
+            return False
+        tasks = filter(None, map(self._queue.records.get, self.mine.values()))
+        memory = self.offer["memory"] - sum([task.needs.memory for task in tasks])
+        if self.offer["free_memory"] is not None:
+            memory = min(memory, self.offer["free_memory"])
+        if self._has_room(record, without=()) and record.needs.memory <= max(memory, 0):
+            return False
+        if self.killed.keys().isdisjoint(copies):
+            self.kill(copies[-1], rivalry.DISPLACED, 0.0)
+        return True
 
     def _awaits_witness(self, record: Record) -> bool:
         return not self._is_shared(record.key, self.is_routine(record))
@@ -277,9 +312,10 @@ class RunKeeper:
             self.offer["awaits"] = [slowest.digest, *self.offer["awaits"]][:AWAITED_MAX]
         return bool(late)
 
-    def _has_room(self, record: Record) -> bool:
+    def _has_room(self, record: Record, without: Sequence[str]) -> bool:
         records = self._queue.records
-        keys = [self.mine[next(iter(runs))] for runs in self.ranges.values()]
+        ranges = (runs for first, runs in self.ranges.items() if first not in without)
+        keys = [self.mine[next(iter(runs))] for runs in ranges]
         running = [records[key] for key in keys if key in records]
         if len(running) < len(keys):
             return False  # A purged task is still stopping, and its size is unknown.
@@ -302,6 +338,23 @@ class RunKeeper:
         for run_key in run_keys:
             if run_key in self.mine and run_key in self.offer["waits"]:
                 self.kill(run_key, TAKEN_BACK, 0.0)
+
+    def commit_to(self, run_key: str) -> bool:
+        """Let no sealed copy replace a run; return False if it is too late for that."""
+        record = self._queue.records.get(self.mine.get(run_key, ""))
+        if record is None or self.killed.get(run_key) == OUTRUN:
+            return False
+        copies = (
+            r for r in record.rivals(run_key) if r.is_sealed and r.phase in LIVING
+        )
+        if not all(map(record.is_reserve, copies)):  # This run was taken for lost.
+            return False
+        needs, detail = record.needs, record.runs[run_key].detail
+        is_replaceable = needs.allows_copies and way_of(detail) is not Way.LOCAL
+        if is_replaceable and not needs.race and "printed" not in detail:
+            self._queue.amend(record.key, run_key, printed=True)
+            self._owner.turn_by(self._owner.now)
+        return True
 
     def stop(self) -> None:
         """Hand back all runs, and take no more."""
@@ -335,6 +388,8 @@ class RunKeeper:
 
     def _let_go(self, run_key: str) -> str:
         """Forget one of our runs; return the key of its task."""
+        self._sealed.pop(run_key, None)
+        self.failed.discard(run_key)
         first = self._range_of.pop(run_key)
         self.ranges[first].remove(run_key)
         if not self.ranges[first]:
@@ -357,12 +412,14 @@ class RunKeeper:
         verdict = verdict_on(end, submitter, self.offer, grant)
         evidence = verdict.evidence.stored()
         has_succeeded = end.exit == 0 and not end.cause  # before TERM reached it
-        if verdict.is_repeated:
+        if record and rivalry.is_dropped(record, end, why):
+            self._advance(key, end.run, Phase.RETURNED, **rivalry.dropping(end, why))
+        elif verdict.is_repeated:
             why = verdict.evidence.reason
             self._advance(key, end.run, Phase.RETURNED, why=why, **evidence)
         elif why and why != DELETED and not (has_succeeded or end.void):
             self._advance(key, end.run, Phase.RETURNED, why=why)
-        elif record and run and not has_succeeded and _defers(record, end.run):
+        elif record and run and not has_succeeded and rivalry.defers(record, end.run):
             how = verdict.cause or end.cause or f"exit {end.exit}"
             why = why or f"it failed ({how}) while another copy ran"
             self._advance(key, end.run, Phase.RETURNED, why=why)
@@ -444,40 +501,5 @@ def _steady(size: int, before: int) -> int:
     return before if is_near else size // SIZE_STEP * SIZE_STEP
 
 
-def unwanted(record: Record, run_key: str) -> str:
-    """Return why a run of this task should stop or not start; '' if it is wanted."""
-    if record.deleted or record.cancelled:
-        return DELETED
-    is_done = record.state is State.DONE and record.telling_run() != run_key
-    has_failed = record.state is State.FAILED and not record.given_up
-    if is_done or has_failed:
-        return SUPERFLUOUS
-    rivals = record.rivals(run_key) if record.needs.race else ()
-    if record.runs[run_key].original:
-        return SUPERFLUOUS if any(run.phase >= Phase.ENDED for run in rivals) else ""
-    return OUTRUN if any(run.is_good for run in rivals) else ""
-
-
 def _deserves_more_memory(record: Record, end: Ended) -> bool:
     return end.cause == OUT_OF_MEMORY and record.may_move_for_memory()
-
-
-def _defers(record: Record, run_key: str) -> bool:
-    """Return whether a run that has failed leaves the outcome to a rival."""
-    if record.deleted and not record.runs[run_key].original:
-        return False  # A deleted task keeps the files of its original.
-    return any(run.phase in (*LIVING, Phase.ENDED) for run in record.rivals(run_key))
-
-
-def _duplicates(record: Record, run_key: str) -> list[str]:
-    """Return the other live runs of a task, except the original of a second copy."""
-    own = run_key, record.runs[run_key].original
-    return [key for key in record.living() if key not in own]
-
-
-def _runs_elsewhere(record: Record, run_key: str) -> bool:
-    """Return whether another run of this task has started, or may start first."""
-    return any(
-        record.runs[key].phase is Phase.STARTED or run_order(key) < run_order(run_key)
-        for key in _duplicates(record, run_key)
-    )

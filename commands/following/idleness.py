@@ -70,7 +70,8 @@ class Idleness:
     def note(self, record: Record) -> None:
         """Take in the runs of a finished task that came to nothing."""
         for key, run in record.runs.items():
-            if not (run.is_unstarted or (run.is_good and key == record.telling_run())):
+            counts = run.is_good and key == record.telling_run()
+            if not (counts or run.is_unstarted or run.is_sealed):
                 self._of_runs[run.detail.get("node", "")] = _fate(record, run)
 
     def watch(self) -> None:
@@ -145,7 +146,7 @@ def excuses_now(core: Core) -> dict[str, Excuse]:
     excuses = {}
     for worker in core.scheduler.workers.values() if tasks else ():
         is_ready = node_state(core, worker.node_id) == "ready"
-        if is_ready and not (worker.runs or fetches.is_fetching(worker)):
+        if is_ready and not (worker.runs.each() or fetches.is_fetching(worker)):
             pairings = (Pairing(core.scheduler, worker, x, core.now) for x in tasks)
             found = (_exclusion(core, each) or _delay(each) for each in pairings)
             excuses[worker.node_id] = next(filter(None, found), SPARE)
@@ -170,7 +171,7 @@ def _fate(record: Record, run: Run) -> Excuse:
         return LOST
     if run.phase is Phase.ENDED and not run.is_good:
         return FAILED
-    if "why" in run.detail and not record.needs.race:
+    if "why" in run.detail and not record.is_raced:
         return Excuse(f"returned a task ({run.detail['why']})", "returned a task")
     return OUTRUN
 

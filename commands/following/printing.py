@@ -18,6 +18,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Callable, Sequence, Tuple
 
 from cluster.scheduling.verdicts import QUICK_S
+from cluster.working.rivalry import unwanted
 from commands.following import gaps
 from commands.following.gaps import OutputUnavailable
 from commands.following.lookup import title
@@ -30,6 +31,7 @@ from node.disk import free_bytes
 from node.links.services import Service
 from node.running.output_capture import CUT_MARK, KEPT_BYTES
 from node.transfer.serving import piece_of
+from records.ended import OUTRUN
 from records.keys import RUN_KEY, run_order
 from records.record import (
     LIVING,
@@ -56,6 +58,7 @@ OnStderr = Callable[[bytes], None]  # is shown each piece that is printed
 ANSWER_S = 5.0  # a working node sends a piece within this time, even at 26 kbit/s
 # A running task is asked for new output at intervals that double between these two.
 POLL_FIRST_S, POLL_MAX_S = 0.1, 0.5
+PAUSE_PER_ANSWER = 5  # A machine that crawls must not spend all its time on answering.
 SAME_ERRORS_S = 3.0  # Only a task that has ended is known to repeat another's errors.
 UNKNOWN_SIZE = -1
 RETURN_S = 10.0  # a node that has restarted or lost its link is back within this time
@@ -163,7 +166,8 @@ class OutputPrinter:
             self._poll_s, self.poll_at = POLL_FIRST_S, now
         elif now >= self.poll_at:
             self._poll_s = min(2 * self._poll_s, POLL_MAX_S)
-            self.poll_at = now + self._poll_s
+            rest_s = min(PAUSE_PER_ANSWER * (self._call.core.now - now), 2 * ANSWER_S)
+            self.poll_at = now + max(self._poll_s, rest_s)
         is_superseded = has_ended and self._run_key != next_key
         if is_superseded and not has_printed:
             self._move_on(next_key, is_retry, record)
@@ -255,9 +259,12 @@ class OutputPrinter:
     ) -> tuple[bytes, int] | None:
         """Like `read_piece`, but note an output that is missing, and return None."""
         call = self._call
+        is_final = (which, "O") in self._streams and not call.caller.is_terminal(1)
         while not any(each.which == which for each in self.missing):
             try:
-                return await read_piece(call, record, self._run_key, which, offset)
+                return await read_piece(
+                    call, record, self._run_key, which, offset, is_final
+                )
             except OutputUnavailable as problem:
                 worker = record.runs[self._run_key].worker
                 left_at = call.core.members.missed.get(worker, -RETURN_S)
@@ -271,7 +278,10 @@ class OutputPrinter:
     def _begin_again(self, record: Record, which: str, kind: str) -> None:
         self._progress[which] = _Progress()
         if kind == "O":
-            self._call.err(f"{title(record)} runs again; its new output follows")
+            what = "runs again; its new output follows"
+            if record.runs[self._run_key].is_sealed:
+                what = "was finished by a second copy, whose output follows"
+            self._call.err(f"{title(record)} {what}")
             # After 2>&1, as on a terminal, that message separates the two outputs.
             caller = self._call.caller
             self.is_spoiled = not (caller.is_terminal(1) or record.needs.merges_output)
@@ -343,15 +353,33 @@ def continued(
 
 
 async def read_piece(
-    call: Call, record: Record, run_key: str, which: str, offset: int
+    call: Call,
+    record: Record,
+    run_key: str,
+    which: str,
+    offset: int,
+    is_final: bool = False,
 ) -> tuple[bytes, int]:
-    """Return a piece of a run's output from an offset, and the whole output's size."""
+    """Return a piece of a run's output from an offset, and the whole output's size.
+
+    With `is_final` the piece cannot be taken back, so no sealed copy may win after it.
+    """
     role, run = call.role, record.runs.get(run_key)
     if run is None:
         return b"", 0
+    if run.phase is Phase.STARTED and record.gives_way(run):
+        return b"", 0
+    if run.phase is Phase.STARTED and unwanted(record, run_key) == OUTRUN:
+        return b"", UNKNOWN_SIZE  # Its machine may be slow to say so.
     if run.phase is Phase.STARTED:
         answer = await role.streams.ask(
-            run.worker, Service.LIVE, ANSWER_S, run=run_key, which=which, offset=offset
+            run.worker,
+            Service.LIVE,
+            ANSWER_S,
+            run=run_key,
+            which=which,
+            offset=offset,
+            is_final=is_final,
         )
         return answer.get("body", b""), answer.get("size", UNKNOWN_SIZE)
     content = run.detail.get("err") if which == "err" else run.detail.get("out")

@@ -37,9 +37,10 @@ from commands.port.call import Call
 from commands.port.wording import amount, counted, listed
 from conditions import Condition, ConditionKind
 from records.compat import NamedTuple
-from records.ended import CauseKind, classify
+from records.ended import OUTRUN, CauseKind, classify
 from records.keys import run_order
 from records.record import (
+    LIVING,
     UNFINISHED,
     Detail,
     Evidence,
@@ -117,7 +118,7 @@ def explanation(core: Core, record: Record, is_plain: bool = False) -> Iterator[
     if losses:
         yield "lost its node " + counted(losses, "time")
     yield from dict.fromkeys(_repeats(record, is_plain))
-    yield from _races(record)
+    yield from dict.fromkeys(races(record))
     yield from _way(core, record, is_plain)
     retry = lookup.retry_of(core, record)
     if retry is not None:
@@ -195,17 +196,24 @@ def _repeats(record: Record, is_plain: bool) -> Iterator[str]:
         yield "to use that machine, " + FOR_OLD_PROCESSORS
 
 
-def _races(record: Record) -> Iterator[str]:
+def races(record: Record) -> Iterator[str]:
     """Describe the second copies, and the runs that have left a race to another."""
-    if not record.needs.race:
-        return
+    outrun = [detail(record).get("original")] if record.state is State.DONE else []
     for key in sorted(record.runs, key=run_order):
         run = record.runs[key]
-        node = run.detail.get("node", "")
+        node, why = run.detail.get("node", ""), run.detail.get("why")
         if run.original and key in record.living():
             yield f"a second copy runs on {node}"
-        elif "why" in run.detail and record.rivals(key):
-            yield f"the run on {node} does not count: {run.detail['why']}"
+            if record.gives_way(run):
+                yield "the copy has no effect unless it finishes first"
+        elif why and run.is_sealed:
+            yield f"a second copy on {node} was dropped: {why}"
+            if "breach" in run.detail:
+                yield "so its job gets no more copies; --race allows them anyway"
+        elif (why or key in outrun) and record.rivals(key):
+            yield f"the run on {node} does not count: {why or OUTRUN}"
+        elif "printed" in run.detail and run.phase in LIVING and node != record.adder:
+            yield "it gets no second copy, since its output has gone to a pipe or file"
 
 
 def _way(core: Core, record: Record, is_plain: bool) -> Iterator[str]:

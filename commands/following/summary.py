@@ -99,6 +99,7 @@ class JobShares:
         self._shares: Counter[str] = Counter()
         self._first: Record | None = None
         self._end = 0.0
+        self._copies = 0  # that have finished first
 
     def count(self, record: Record) -> None:
         """Add a task whose outcome is final."""
@@ -108,6 +109,7 @@ class JobShares:
         self._outcomes[outcome] += 1
         if "exit" in run and "node" in run:
             self._shares[run["node"]] += 1
+            self._copies += "original" in run
         self._first = min(self._first or record, record)
         self._end = max(self._end, run.get("end", 0.0))
 
@@ -122,6 +124,9 @@ class JobShares:
         took = f"{seconds:.1f}s" if seconds < 1 else format_duration(round(seconds))
         counts = ", ".join(f"{n} {word}" for word, n in self._outcomes.items() if n)
         idle = self.idleness.explain(self._first, set(self._shares))
+        if self._copies:
+            how = "a second copy" if self._copies == 1 else "second copies"
+            took += f" ({self._copies} by {how})"
         return fitted(f"{counts} in {took}", self._shares, idle, width)
 
 

@@ -8,8 +8,9 @@ each task, such as overhead and its own input, but not the wait before the first
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Iterable, Sequence
+from typing import TYPE_CHECKING, Iterable, Iterator, Sequence
 
+from cluster.scheduling.outlook import RunTime
 from commands.following import fetches, reasons
 from records.record import Detail, Record
 
@@ -43,11 +44,9 @@ def estimate(
     tasks, longest = float(waiting + len(running) - len(working)), 0.0
     rates = dict.fromkeys(durations, 0.0)
     for record in working:
-        rest = duration = durations[_node(record)]
-        if not fetches.fetcher_of(core, record):
-            elapsed = now - reasons.detail(record).get("at", now)
-            rest -= min(max(elapsed, 0.0), duration)
-        tasks, longest = tasks + rest / duration, max(longest, rest)
+        duration = durations[_node(record)]
+        rest = min(_rests(core, record, duration, now))
+        tasks, longest = tasks + min(rest / duration, 1.0), max(longest, rest)
         rates[_node(record)] += 1 / duration
     rate = sum(1 / max(1 / each, gaps.get(node, 0.0)) for node, each in rates.items())
     for worker in core.scheduler.workers.values():
@@ -55,6 +54,16 @@ def estimate(
         if is_between_tasks and gaps.get(worker.name):
             rate += 1 / max(gaps[worker.name], _typical(runs) / max(worker.cores, 1))
     return round(max(tasks / rate, longest), 1)
+
+
+def _rests(core: Core, record: Record, usual_s: float, now: float) -> Iterator[float]:
+    """Yield the seconds that a task's run still needs, and those of any second copy."""
+    at = reasons.detail(record).get("at", now)
+    age_s = 0.0 if fetches.fetcher_of(core, record) else max(now - at, 0.0)
+    yield RunTime(usual_s, age_s).left_s
+    for copy in (record.runs[key].detail for key in record.living()[1:]):
+        copy_s = core.scheduler.speeds.expected_s(record, copy.get("node", ""))
+        yield RunTime(copy_s or usual_s, max(now - copy.get("at", now), 0.0)).left_s
 
 
 def _node(record: Record) -> str:

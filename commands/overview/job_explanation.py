@@ -66,6 +66,8 @@ def _running_or_done(
     fetchers = fetches.fetchers_for(call.core, sample)
     if fetchers:
         yield GAP + fetches.sentence(fetchers)
+    races = dict.fromkeys(line for record in sample for line in reasons.races(record))
+    yield from (GAP + printable(line) for line in list(races)[:GROUPS_SHOWN])
     if state is State.DONE:
         yield from (GAP + line for line in reasons.measurements(sample))
         away = [record for record in sample if record.is_away]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
+from cluster.scheduling.capacity import Runs
 from commands.following import fetches, idleness
 from commands.machines.nodes import NodeRow, node_rows
 from commands.port.columns import GAP, cut, table_lines, width_of
@@ -57,8 +58,11 @@ class MachineTable:
         if row["state"] in ABSENT:
             return [name, "-", "-", row["state"]]
         writer = self._core.members.facts_of(node_id)["writer"]
-        tasks = self._core.scheduler.runs.get(writer, {}).values()
-        jobs = Counter(task.label.name or task.shown for task in tasks).most_common()
+        runs = self._core.scheduler.runs.get(writer, Runs())
+        names = [task.label.name or task.shown for task in runs.values()]
+        for task in runs.copies.values():
+            names.append(f"a second copy for {task.label.name or task.shown}")
+        jobs = Counter(names).most_common()
         doing = ", ".join(job if n == 1 else f"{job} x{n}" for job, n in jobs)
         state = f"paused: {row['paused']}" if row["paused"] else row["state"]
         fetcher = self._fetchers.get(node_id)

@@ -27,11 +27,14 @@ async def nodes(call: Call) -> object:
     await call.wait_for_room()
     runs = defaultdict(list)
     run_jobs = defaultdict(list)  # apart, because programs unpack a run's four values
+    copies: dict[str, list[str]] = {}  # apart, because their cores count as free
     for writer, living in core.scheduler.runs.items():
+        node_id = core.members.present.get(writer, "")
+        copies[node_id] = [task.shown for task in living.copies.values()]
         for run_key, record in living.items():
             began = record.runs[run_key].detail.get("at")
             run = record.shown, record.command[:200], began, record.needs.cores
-            node_id, job = core.members.present.get(writer, ""), record.label.name
+            job = record.label.name
             runs[node_id].append(run)
             run_jobs[node_id].append((job, colour_of(call, job)))
     fetchers = filter(fetches.is_fetching, core.scheduler.workers.values())
@@ -45,6 +48,7 @@ async def nodes(call: Call) -> object:
             "draining": core.members.facts_of(node_id)["draining"],
             "paused": core.members.facts_of(node_id)["paused"],
             "run_jobs": run_jobs[node_id],
+            "copies": copies.get(node_id, []),
             "fetched": fetched.get(node_id),  # bytes; None unless it is fetching
             "idle": idle.get(node_id),  # why, while there is unfinished work
         }

@@ -45,6 +45,7 @@ def number(name: str, text: str) -> int:
 def attempts(record: Record) -> Iterator[Attempt]:
     """Yield the runs of a task."""
     for run_key, run in sorted(record.runs.items()):
+        why = run.detail.get("why") or run.detail.get("cause")
         yield Attempt(
             node=run.detail.get("node"),
             at=run.detail.get("at"),
@@ -52,7 +53,9 @@ def attempts(record: Record) -> Iterator[Attempt]:
             exit=run.detail.get("exit"),
             attempt=int(run_key.partition(".")[0]),
             phase=run.phase.name.lower(),
-            why=run.detail.get("why") or run.detail.get("cause") or "",
+            why="; ".join(
+                filter(None, ["a second copy" if run.is_sealed else "", why])
+            ),
         )
 
 
@@ -61,7 +64,7 @@ def failed_on(record: Record) -> list[str]:
     if record.state is not State.FAILED:
         return []
     runs = (run for run in record.runs.values() if run.phase is not Phase.RETURNED)
-    return sorted({run.detail["node"] for run in runs if "node" in run.detail})
+    return sorted({r.detail.get("node", "") for r in runs if not r.is_sealed} - {""})
 
 
 def rows(call: Call, records: list[Record]) -> list[dict[str, object]]:

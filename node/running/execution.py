@@ -58,6 +58,8 @@ class Execution:
         self.mount_error = ""  # why its view could not be entered
         self.unrenamed = ""  # a path that its view has refused to rename
         self.may_lack_a_rename = False  # because a signal has interrupted one
+        self.breach = ""  # what it was about to do, although it is sealed
+        self.disturbance = ""  # why else its seal has stopped it
         self.exit: int | None = None  # set when bash has ended
         self.cause = ""  # why it failed, if not by its own exit code
         self.is_gone = False
@@ -81,6 +83,7 @@ class Execution:
         self._waiting_since = 0.0  # moves forward by the length of each pause
         self._terminated: set[int] = set()  # processes that were sent TERM
         self._frozen: list[int] = []  # processes that were sent STOP, in that order
+        self.is_aborted = False
         slot.on_reply = self._on_reply
 
     @property
@@ -98,6 +101,11 @@ class Execution:
         """Whether its bash has ended, and consumers go on."""
         return bool(self._spared)
 
+    @property
+    def is_below_parent(self) -> bool:
+        """Whether all of its processes descend from its slot's."""
+        return self._has_parent and self.slot.is_reaper
+
     # --- what happens to it -----------------------------------------------------------
 
     def _on_reply(self, kind: str, rest: str) -> None:
@@ -110,6 +118,12 @@ class Execution:
             self.unrenamed = rest
         elif kind == "interrupted":
             self.may_lack_a_rename = True
+        elif kind == "breach":
+            self.breach = rest
+            self.abort(rest)
+        elif kind == "disturbed":
+            self.disturbance = rest
+            self.abort(rest)
         elif kind == "watch":
             self.at, started_at = map(float, rest.split())
             self._started_at = min(started_at, self.paused_at or started_at)
@@ -198,6 +212,13 @@ class Execution:
         self._consumers, self._spared = None, set()
         self._on_stopping()
 
+    def abort(self, cause: str) -> None:
+        """Kill it so that none of its processes can react, even to another's end."""
+        if self.exit == 0:  # What it has left running has not done its work.
+            self.exit, self.cause = SIGNALLED + signal.SIGKILL, cause
+        self.is_aborted = True
+        self.stop(cause, 0.0)
+
     @property
     def charged_s(self) -> float:
         """The time that counts towards its timeout."""
@@ -221,6 +242,12 @@ class Execution:
         assert self.kill_at is not None
         if self._spared and self.paused_at is not None:
             return
+        if self.is_aborted:
+            moving = [p.pid for p in processes if p.pid not in self._frozen]
+            self._frozen += moving
+            if any([send_signal(pid, signal.SIGSTOP) for pid in moving]):
+                return  # One may have forked meanwhile.
+            processes = processes[::-1]  # The kernel continues an orphaned group.
         self._spare_consumers(processes)
         now = clock()
         ours = [process for process in processes if self._signal(process.pid, now)]
@@ -232,7 +259,7 @@ class Execution:
             return
         if processes:  # Another user's would be mistaken for the next task's.
             self.slot.close()
-        if processes or not (self._has_parent and self.slot.is_reaper):
+        if processes or not self.is_below_parent:
             self._finish()  # Otherwise the reaper reports it, without any race.
 
     def _spare_consumers(self, processes: Sequence[Process]) -> None:

@@ -31,11 +31,19 @@ class Undoing(NamedTuple):
     denials: str  # a file that grows whenever the server denies something
 
 
+class Sealing(NamedTuple):
+    """How a slot seals a copy; see node/view/seal/."""
+
+    modules: list[tuple[str, str]]  # names and sources
+    plan: str  # a SealPlan, as JSON
+
+
 class SlotBinding(NamedTuple):
     """What a slot can never undo once it has entered a view."""
 
     server: int = 0  # the pid of the one whose user namespace it has joined
     filters_renames: bool = False
+    is_sealed: bool = False  # Then it is not used again.
 
 
 UNBOUND = SlotBinding()
@@ -51,11 +59,12 @@ class ViewEntry(NamedTuple):
     overlays: list[str]  # where those are in the end; none if renames are left alone
     way: Way
     undoing: Undoing | None = None  # if further tasks follow
+    sealing: Sealing | None = None
 
     @property
     def binding(self) -> SlotBinding:
         """What a slot has become after it."""
-        return SlotBinding(self.server, bool(self.overlays))
+        return SlotBinding(self.server, bool(self.overlays), self.sealing is not None)
 
 
 class Witness(Protocol):

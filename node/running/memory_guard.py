@@ -50,7 +50,10 @@ def _may_swap(execution: Execution) -> bool:
 
 
 def _end_largest(executions: Sequence[Execution]) -> bool:
-    """End one task, unless all are too small to matter."""
+    """End a sealed copy, or else one task unless all are too small to matter."""
+    for copy in (each for each in executions if each.slot.binding.is_sealed):
+        copy.abort(OUT_OF_MEMORY)
+        return True
     table = ProcessTable([each.slot.pid for each in executions])
     members = {e: table.of_task(e.slot.pid, e.slot.mark) for e in executions}
     # Exact sizes would have to wait for the memory maps of processes that are stalled.

@@ -15,6 +15,8 @@ with the descriptors for the task's stdout and stderr. Replies are lines:
     unmounted REASON        the task's view could not be entered; `exited` follows
     unrenamed PATH          its view has refused a rename; see node/view/renaming.py
     interrupted             a signal has ended one of its renames
+    breach REASON           a sealed copy must be killed; see node/view/seal/
+    disturbed REASON        the same, but another copy may well succeed
     signal NUMBER           this process received a signal while the task ran
     exited STATUS CPU PEAK  bash has ended; STATUS is its wait status
     gone CPU PEAK           so has everything that it started (only from a reaper)
@@ -83,7 +85,9 @@ if TYPE_CHECKING:
         def end(self) -> list[str]: ...
 
     Environ = dict[bytes, bytes]  # novm
-    View = tuple[list[str], int, str, list[list[str]], list[str]]  # novm
+    Sealing = tuple[list[tuple[str, str]], str]  # novm
+    Words = list[str]  # novm
+    View = tuple[Words, int, str, list[Words], Words, Sealing | None]  # novm
     Task = tuple[bytes, Environ, bool]  # novm; and whether it is plain words
     Tasks = list[Task]  # novm
 
@@ -101,6 +105,7 @@ CLOCK_BOOTTIME = 7  # as in node/loop.py
 FULL_LOOK_S = 0.02  # between two looks at whether a task of a batch has filled a pipe
 QUICK_BYTES_MAX, BATCH_BYTES_MAX = 64 << 10, 1 << 20  # of one output, and of all
 OOM_SCORE = "500"  # of 1000: the kernel kills tasks before their node
+COPY_OOM_SCORE = "1000"  # and a sealed copy before any task
 RESERVED_PROCESSES = 256  # of the user's limit, for the node and for logins
 
 # The kernel accepts one autogroup change each 0.1 s from all users other than root.
@@ -281,7 +286,7 @@ class Parent:
                 if self._start():
                     self._supervise()
         except (ConnectionError, EOFError):
-            self._kill_everything()
+            self._abandon()
 
     def _reply(self, lines: list[str]) -> None:
         if lines:
@@ -371,7 +376,7 @@ class Parent:
         batch: tuple[object, ...] | None,
     ) -> None:
         """Start bash in a view, or report that the view cannot be entered."""
-        (entering, renaming), server, scratch, steps, overlays = view
+        (entering, renaming), server, scratch, steps, overlays, sealing = view
         cleaner: ViewCleaner | None = None
 
         def start(root: str) -> None:
@@ -384,18 +389,15 @@ class Parent:
                 self._take_turns(tasks, environ, fds, cleaner, not batch[0])
 
         try:
-            if self._guest is None:
-                if sys.version_info < (3, 8):  # for `spawn`, which cannot in a view
-                    import subprocess  # noqa: F401
-                guests: dict[str, Callable[[int], ViewGuest]] = {}
-                exec(entering, guests)
-                self._guest = guests["Guest"](server)
-            if overlays and self._renamer is None:
+            guest = self._guest_of(server, entering)
+            if sealing:
+                self._seal(sealing, environ)
+            elif overlays and self._renamer is None:
                 renamers: dict[str, Callable[[], ViewRenamer]] = {}
                 exec(renaming, renamers)
                 self._renamer = renamers["Renamer"]()
             cleaner = self._cleaner_for(*batch[1:]) if batch else None
-            self._guest.start(scratch, steps, directory, start)
+            guest.start(scratch, steps, directory, start)
         except BlockingIOError:  # The user's processes are used up.
             raise
         except OSError as error:
@@ -405,6 +407,25 @@ class Parent:
         finally:
             if cleaner is not None:
                 cleaner.close()
+
+    def _guest_of(self, server: int, entering: str) -> ViewGuest:
+        if self._guest is None:
+            if sys.version_info < (3, 8):  # for `spawn`, which cannot in a view
+                import subprocess  # noqa: F401
+            guests: dict[str, Callable[[int], ViewGuest]] = {}
+            exec(entering, guests)
+            self._guest = guests["Guest"](server)
+        return self._guest
+
+    def _seal(self, sealing: Sealing, environ: Environ) -> None:
+        sources, plan = sealing
+        for name, source in sources:
+            module = sys.modules[name] = type(sys)(name)
+            exec(source, vars(module))
+        write_setting("oom_score_adj", COPY_OOM_SCORE)
+        seal = module.Seal(plan, self._reply)
+        environ.update(seal.variables)
+        self._renamer = seal
 
     def _cleaner_for(self, source: object, *paths: object) -> ViewCleaner:
         if self._make_cleaner is None:
@@ -532,7 +553,7 @@ class Parent:
                 self._shell, self._status = 0, status
 
     def _abandon(self) -> None:
-        """Forget a task of a batch that cannot be reported."""
+        """End a task that cannot be reported."""
         self._kill_everything()
         if self._renamer is not None:
             self._renamer.end()

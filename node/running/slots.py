@@ -21,7 +21,8 @@ from records.compat import NamedTuple
 LENGTH, DESCRIPTORS = struct.Struct("I"), struct.Struct("2i")  # as in parent.py
 MARSHAL_VERSION = 4  # every Python since 3.4 reads it
 READ_BYTES = 1 << 16
-REPLIES = "refused unmounted unrenamed interrupted watch signal exited gone".split()
+REPLIES = "refused unmounted unrenamed interrupted breach disturbed".split()
+REPLIES += "watch signal exited gone".split()
 PLAIN_WORDS = re.compile(r"[-+,./0-9:=@A-Z_a-z ]+")  # Bash gives these no meaning.
 CODEC = sys.getfilesystemencoding(), sys.getfilesystemencodeerrors()  # as in fsencode
 
@@ -113,7 +114,9 @@ class Slot:
         fields = tasks, task.directory, task.stdin, _encoded(task.variables), task.umask
         view = batch = None
         if task.view is not None:
-            view, self.binding = task.view[:5], task.view.binding
+            sealing = task.view.sealing
+            view = *task.view[:5], sealing and (sealing.modules, sealing.plan)
+            self.binding = task.view.binding
             if task.followers:
                 batch = is_merged, *(task.view.undoing or ())
         self.quick_ends = []

@@ -130,10 +130,11 @@ class Supervisor:
             slot.lookout.drain()
             slot.lookout.witness = None
         execution = self._executions.pop(slot, None)
-        if execution is not None and not execution.is_gone:  # only after an error
+        has_failed = execution is not None and not execution.is_gone
+        if has_failed or slot.binding.is_sealed:
             slot.close()
         if not self._executions:
-            for timer in (self._press, self._enforce_timeouts, self._start_sample):
+            for timer in (self.press, self._enforce_timeouts, self._start_sample):
                 self._loop.timers.pop(timer, None)
         self._idle[slot] = now = clock()
         self._loop.timers.setdefault(self._close_idle, now + IDLE_S)
@@ -196,18 +197,20 @@ class Supervisor:
             self._loop.timers[self._enforce_timeouts] = clock() + min(waits_s)
 
     def _press_soon(self) -> None:
-        self._loop.timers[self._press] = 0.0
+        self._loop.timers[self.press] = 0.0
 
-    def _press(self) -> None:
+    def press(self) -> None:
         """Signal what is left of the executions that are to end."""
         stopping = [each for each in self._living() if each.kill_at is not None]
         if stopping:
-            self._loop.timers[self._press] = clock() + PRESS_S
-            table = ProcessTable()
+            self._loop.timers[self.press] = clock() + PRESS_S
+            # A finished copy waits for this, and the machine may be crawling.
+            is_urgent = all(e.is_aborted and e.is_below_parent for e in stopping)
+            table = ProcessTable([e.slot.pid for e in stopping] if is_urgent else ())
             for execution in stopping:
                 execution.press(_members(table, execution))
             if all(each.is_consuming for each in stopping):
-                self._loop.timers[self._press] = clock() + CONSUMING_S
+                self._loop.timers[self.press] = clock() + CONSUMING_S
 
     def _living(self) -> list[Execution]:
         return [each for each in self._executions.values() if not each.is_gone]
@@ -234,7 +237,8 @@ class Supervisor:
         self._loop.timers.pop(self._freeze, None)
         table = ProcessTable()
         for execution in self._living():
-            execution.thaw(_members(table, execution))
+            if not execution.is_aborted:
+                execution.thaw(_members(table, execution))
         self._enforce_timeouts()
         self.sample_soon()
 

@@ -114,6 +114,9 @@ class Judge:
             ended = ended._replace(cpu=cpu_s, peak=execution.peak_bytes)
         if execution.mount_error:
             watch.note(f"{UNMOUNTED}: {execution.mount_error}", Lack.NO_VIEW)
+        watch.note(execution.breach, Lack.EFFECT)
+        if execution.disturbance:
+            self._killed.setdefault(run.key, execution.disturbance)
         if watch.setting.catalog:
             difference = await self._sentry.read_errors(watch, capture.errors.excerpt())
             ended = ended._replace(difference=difference)

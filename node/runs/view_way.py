@@ -31,6 +31,7 @@ from node.runs.input_layers import InputLayers, may_follow
 from node.runs.interim import LiveFiles, OutsidePart
 from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of
 from node.runs.lent_inputs import LentInputs
+from node.runs.sealing import sealing_for
 from node.runs.staying import Staying
 from node.runs.view_visit import Account, Visit
 from node.view import lending, upper_layers
@@ -56,14 +57,11 @@ ROOT_SCRATCH = "root", "root-work"
 BATCH_GROWTH = 8
 
 
-def _source_of(path: str) -> str:
-    """Take a full path, by which update/sources.py knows that the file is needed."""
-    with open(os.path.join(program.FOLDER, path)) as file:
-        return file.read()
-
-
-SOURCES = [_source_of("node/view/entering.py"), _source_of("node/view/renaming.py")]
-UNDOING = _source_of("node/view/undoing.py")
+SOURCES = [
+    program.source_of("node/view/entering.py"),
+    program.source_of("node/view/renaming.py"),
+]
+UNDOING = program.source_of("node/view/undoing.py")
 
 
 class ViewWay:
@@ -83,6 +81,7 @@ class ViewWay:
         self._lowers: list[str] = []  # of the directory, the highest first
         self._lower_root = ""
         self._staying = Staying({})
+        self._state = views.state_directory
         self._has_dropped = False
         self._collected = 0  # runs
         self.fetching_s = self._visit.fetching_s
@@ -118,7 +117,17 @@ class ViewWay:
         )
         if any(self._record.needs.data):
             await self._check_lent(self._lent, string(plan["directory"]))
-        return self._in_view(task, self._entry(plan, self._lent))
+        view = self._entry(plan, self._lent)
+        if "sealed" in visit.grant:
+            sealing = await directory.slot.thread.submit(
+                sealing_for,
+                self._runs[0],
+                visit.job,
+                self._state,
+                "TMPDIR" not in task.variables,
+            )
+            view = view._replace(sealing=sealing)
+        return self._in_view(task, view)
 
     async def _check_lent(self, lent: LentInputs, shown: str) -> None:
         visit, divisible = self._visit, self._record.needs.data.divisible

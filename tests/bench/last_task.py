@@ -12,6 +12,7 @@ used its processor time, so rows with the same tasks share one local loop.
 import os
 import shlex
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple, Tuple
 
 from tests.bench.laptop import SUM, loop_of
@@ -19,7 +20,7 @@ from tests.bench.views import called_s
 from tests.support import netlab
 from tests.support.bare_lan import CALLER, Setup, bare_lan
 
-LINE = SUM.replace("BUSY", "ARGV[1]")
+LIMIT_S = 20
 
 
 class Case(NamedTuple):
@@ -29,6 +30,7 @@ class Case(NamedTuple):
     measured: float = 0  # the same when they start, if it differs
     collapse: Tuple[float, ...] = ()  # their quota and its period, from mid-task on
     task_s: float = 15
+    steps: int = 200000  # between two looks at its time, each of which opens a file
 
 
 def uneven(position):
@@ -39,6 +41,7 @@ HALF = Case(laptop=0.72, others=0.36)
 CASES = {
     "slow": Case(),
     "misjudged": Case(others=0.09, measured=0.9),
+    "opening": Case(others=0.09, measured=0.9, steps=10000),
     "long_first": uneven(0),
     "long_middle": uneven(5),
     "long_last": uneven(11),
@@ -50,10 +53,28 @@ CASES = {
 }
 
 
+def limit_of(lan, line):
+    """Return the speed of all machines at once without Leoronic, in cores.
+
+    Four quotas on two cores give less than their sum.
+    """
+
+    def cores_of(machine):
+        busy_s = LIMIT_S * machine.setup.share
+        command = line.replace("{}", str(busy_s)) + " >/dev/null"
+        return busy_s / called_s(machine, machine.user_home, command)
+
+    for machine in lan.all:
+        machine.stop()
+    with ThreadPoolExecutor(len(lan.all)) as pool:
+        return sum(pool.map(cores_of, lan.all))
+
+
 def measure_case(name, case, loops_s):
     """Print one row. `loops_s` has the local loops that were timed before."""
     values = [f"{n * case.task_s * case.laptop:.3f}" for n in case.lengths]
     old, words = Setup(share=case.measured or case.others), " ".join(values)
+    line = SUM.replace("BUSY", "ARGV[1]").replace("10000", str(case.steps))
     first = CALLER._replace(share=case.laptop)
     with bare_lan(old, old, old, first=first, is_drained=False) as lan:
         laptop, folder = lan.first, lan.first.folder("work")
@@ -70,14 +91,17 @@ def measure_case(name, case, loops_s):
         limit(case.others)
         collapse = threading.Timer(case.task_s, limit, case.collapse)
         collapse.start()
-        map_s = timed(f"leoronic_map {shlex.quote(LINE)} -- {words}")
+        map_s = timed(f"leoronic_map {shlex.quote(line)} -- {words}")
         collapse.join()
         limit(old.share)
         rows, tasks = laptop.rows(), (case.laptop, *sorted(values))
         away = sum(row["node"] != laptop.name for row in rows)
         told = laptop.check("\n".join(f"leoronic_why {row['id']}" for row in rows))
         if tasks not in loops_s:
-            loops_s[tasks] = timed(loop_of(LINE, words))
+            loops_s[tasks] = timed(loop_of(line, words))
+        if name == "many":
+            work_s = sum(map(float, values))
+            name += f" (limit {work_s / limit_of(lan, line):.1f} s)"
     cells = [name, f"{case.task_s:g}", f"{loops_s[tasks]:.1f}", f"{map_s:.1f}"]
     cells += [f"{loops_s[tasks] / map_s:.2f}", away, told.count("has finished first")]
     print("| %s |" % " | ".join(map(str, cells)), flush=True)

@@ -21,8 +21,8 @@ FIELDS = {
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
     "pool plain missed trace pkg above home paths unlisted mount usage tools sudo cpu "
     "server",
-    "Detail": "node at why original inherits leads behind exit cause end took out "
-    "err left large "
+    "Detail": "node at why original sealed breach printed inherits leads behind exit "
+    "cause end took out err left large "
     "borrowed cpu peak oom way caller trace safety traced generation waited cold "
     "untraced covered whole build lack void missed beyond awaits sign blame",
     # These are encoded by position or number.

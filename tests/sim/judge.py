@@ -36,9 +36,9 @@ import json
 from cluster.replication.membership import GONE_EOF_S, GONE_SILENT_S
 from cluster.replication.replication import WINDOW
 from cluster.working import pausing
-from cluster.working.worker import DUPLICATE, OUTRUN
+from cluster.working.worker import DUPLICATE
 from net import DEAD_S
-from records.ended import Lack
+from records.ended import OUTRUN, Lack
 from records.keys import run_order, split_key
 from records.record import FINAL, LIVING, Phase, State
 from records.ways import Way, way_of
@@ -114,7 +114,7 @@ class Judge:
         self.is_prompt = True  # no process was paused, no clock jumped
         self.lives, self.of_task = {}, {}  # by run; by task
         self.last_death = -COPY_S
-        self.outcomes = {}  # task with --race -> the first state and run that ended it
+        self.outcomes = {}  # task -> the first state and run that ended it
         self.interrupted = set()  # tasks of which a run was lost or undone anywhere
         self.originals = {}  # second copy -> its original
         self.voids, self.traces = {}, set()  # run -> the kind of its lack; digests
@@ -183,7 +183,7 @@ class Judge:
             self.over.add(key)
         if new is State.FAILED and record.needs.submitter is not None:
             self._on_failed(record)
-        if record.needs.race:
+        if record.needs.allows_copies:
             self._check_outcome(record)
         if name not in self.copies:
             self._on_new(process, record)
@@ -201,7 +201,7 @@ class Judge:
     def _check_outcome(self, record):
         key, runs = record.key, record.runs.values()
         is_broken = any(run.phase in (Phase.LOST, Phase.UNDONE) for run in runs)
-        if is_broken or record.lost_attempt:
+        if is_broken or (record.lost_attempt and record.needs.race):
             self.interrupted.add(key)
         if record.state in (State.DONE, State.FAILED) and not record.given_up:
             outcome = record.state, record.telling_run()
@@ -216,7 +216,10 @@ class Judge:
         """Check the grant of a second copy."""
         original = self.originals[run] = record.runs[run].original
         is_second = set(record.living()) == {original, run}
-        self.check(record.needs.race and is_second, "RACE", "%s is no second", run)
+        self.check(is_second, "RACE", "%s is no second", run)
+        grant = record.runs[run].detail
+        is_sealed = "sealed" in grant and way_of(grant) is Way.LOCAL
+        self.check(record.needs.race or is_sealed, "RACE", "%s is not sealed", run)
         is_apart = record.runs[original].worker != record.runs[run].worker
         self.check(is_apart, "RACE", "%s is beside its original", run)
         submitter = record.needs.submitter
@@ -497,6 +500,7 @@ class Judge:
         """Check a new grant against the void runs that its leader knows of."""
         returned = [k for k, r in record.runs.items() if r.phase is Phase.RETURNED]
         voids = [key for key in returned if key in self.voids]
+        voids = [key for key in voids if not record.runs[key].is_sealed]
         if not voids:
             return
         counted = [run_order(key)[0] for key in record.runs.keys() - {run, *returned}]

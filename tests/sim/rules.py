@@ -21,7 +21,7 @@ from cluster.scheduling.deadends import DeadEnds
 from cluster.scheduling.scheduler import Scheduler
 from cluster.scheduling.verdicts import Verdicts
 from cluster.scheduling.way_choice import WayChoice
-from cluster.working import worker
+from cluster.working import rivalry, worker
 from cluster.working.worker import RunKeeper
 from records.purged import Purged
 from records.record import Phase, Record, Standing
@@ -405,7 +405,7 @@ rule(
 )
 rule(
     "a failure leaves the outcome to a rival",
-    (worker, "_defers", no),
+    (rivalry, "defers", no),
     racing.test_an_original_that_fails_leaves_the_copy_alone,
 )
 rule(

@@ -103,7 +103,7 @@ def test_a_limited_job_keeps_to_the_fastest_cores():
 @pytest.mark.parametrize("may_repeat", [True, False])
 def test_a_run_that_waits_for_files_is_taken_back_if_it_may_repeat(name, may_repeat):
     world = Home(programs=200 * MB, **{name: 1})
-    took_s = world.map(6, "1 0", may_repeat=may_repeat)
+    took_s = world.map(6, "1 0", at_most=6, may_repeat=may_repeat)  # so, no copy
     assert taken_back(world) == may_repeat == (took_s < 7)
 
 
@@ -123,7 +123,7 @@ def test_programs_arrive_before_the_grant_and_leave_the_laptop_once():
 def test_what_two_tasks_each_have_shown_is_known_after_a_restart():
     world = Home(cores=2, programs=MB, b=1, c=1)
     world.hosts["b"].pace = 6  # Its processor is as fast as the others.
-    world.map(6, "5 0")
+    world.map(6, "5 0", may_repeat=False)  # No copy cuts its runs short.
     assert begun(world).count("b") == 2
     world.run(1)
     world.play("kill a; kill b; kill c; 1 start a; start b; start c")

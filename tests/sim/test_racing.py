@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.scheduling.racing import COPIES_MAX
-from cluster.working.worker import OUTRUN
+from records.ended import OUTRUN
 from records.record import Phase, State
 from records.submitter import Submitter
 from tests.sim import test_placement as placement
@@ -143,7 +143,7 @@ def test_races_cost_nothing_without_the_option_or_when_they_are_over():
         world = healthy(3)
         straggler(world, pace=10.0, race=race)
         finish(world)
-        assert (world.node("a")._races is not None) == race
+        assert not world.node("a")._races.running
         before = world.events
         world.run(100)
         return world.events - before

@@ -57,7 +57,8 @@ def runs(world, record):
 
 def results(world, at="a"):
     """Return the machines and the ways of the runs that count."""
-    return {runs(world, record)[-1][:2] for record in job(world, at)}
+    details = (record.runs[record.telling_run()].detail for record in job(world, at))
+    return {(each["node"], way_of(each)) for each in details}
 
 
 def test_each_machine_uses_the_first_way_that_it_can():

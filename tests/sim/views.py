@@ -11,6 +11,7 @@ Words in a task's command say what it does, and so where it is void:
     unlisted   reads in a folder that cannot be listed     in any view, even at home
     set-id     cannot work in a view  in any view
     changed    reads a file that has changed since the add     in any view; it fails
+    posts      has an effect at its end     as a sealed copy
 
 Any run in a view needs the caller or its job's trace, and a server that does not crash.
 A trace has the programs for the values of the tasks that made or extended it.
@@ -66,6 +67,8 @@ class Views:
         called = {word[1:] for word in words if word.startswith("+")}
         if not way.has_callers_programs and called & self.host.lacks:
             return min(called & self.host.lacks), Lack.PROGRAM
+        if "posts" in words and "sealed" in grant:
+            return "it uses the network", Lack.EFFECT
         if way is not Way.PLAIN:
             return self._lack_in_view(record, grant, words)
         if "unsent" not in words:

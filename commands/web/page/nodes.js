@@ -97,6 +97,8 @@ function nodeCard(node, usage, memory, now, nodes) {
 		pauseNote(node),
 		idleNote(node),
 		html("div", {}, runs),
+		html("div", {}, node.copies.slice(0, RUNS_SHOWN).map((id) =>
+			html("div.soft", { "data-key": id }, "a second copy of ", taskLink(id, id)))),
 		html("div.soft", {}, node.runs.length > RUNS_SHOWN && `and ${node.runs.length - RUNS_SHOWN} more`),
 		html("div.row.actions", {}, actions(node)));
 }

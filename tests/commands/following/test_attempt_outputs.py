@@ -114,7 +114,7 @@ class Follower:
 
 @pytest.fixture
 def numbered_outputs(monkeypatch):
-    async def read_piece(call, record, run_key, which, offset):
+    async def read_piece(call, record, run_key, which, offset, is_final):
         if run_key not in record.runs:
             return b"", 0
         if record.runs[run_key].phase in (Phase.RETURNED, Phase.LOST):

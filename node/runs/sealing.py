@@ -1,0 +1,45 @@
+"""What a slot needs to seal a copy; see node/view/seal/."""
+
+from __future__ import annotations
+
+import json
+import os
+
+from leoronic.inputs.remote_mounts import RemoteMounts
+from node import program
+from node.running.interfaces import Granted, Sealing
+from node.view.known_jobs import KnownJob
+from node.view.seal.path_rules import SealPlan
+from records.ways import Way, way_of
+
+# Each imports only those before it.
+PATHS = (
+    "node/view/entering.py",
+    "node/view/renaming.py",
+    "node/view/places.py",
+    "node/workspace/bytecode_names.py",
+    "node/view/seal/call_filter.py",
+    "node/view/seal/path_rules.py",
+    "node/view/seal/call_rules.py",
+    "node/view/seal/seal_listener.py",
+)
+MODULES = [(path[:-3].replace("/", "."), program.source_of(path)) for path in PATHS]
+
+
+def sealing_for(copy: Granted, job: KnownJob, state: str, sets_tmpdir: bool) -> Sealing:
+    """In a thread: return the seal for a copy of one of a job's tasks."""
+    scope, submitter = job.index.scope, copy.record.needs.submitter
+    originals = copy.record.rivals(copy.key)
+    plan = SealPlan(
+        directory=scope.directory,
+        home=scope.home,
+        state=os.path.realpath(state),
+        since_ns=submitter.listed_us * 1000 if submitter else 0,
+        named=scope.named,
+        written=scope.written,
+        programs=[*scope.prefixes, program.FOLDER],
+        remote=list(RemoteMounts().points),
+        drops_caches=all(way_of(run.detail) is Way.FULL for run in originals),
+        sets_tmpdir=sets_tmpdir,
+    )
+    return Sealing(MODULES, json.dumps(plan))
