@@ -46,6 +46,7 @@ from node.loop import clock
 from node.store import InUse
 from node.terminal import SPELLING, show
 from node.transfer.cleaning import serve_sweeps
+from node.transfer.downloads import Download
 from node.transfer.serving import RELAY
 from records.record import Record
 from records.units import format_size
@@ -255,8 +256,8 @@ class Ghost(Machine[ghostcore.GhostCore]):
         """Copy a content, directly from another ghost if the leader says so."""
         digest, size, source, is_spare, is_direct = effect
         if is_direct:
-            detour = self.detours.open(source)
-            spawn(self.files.fetch_over(detour, digest, size, source, is_spare))
+            download = Download(digest, size, source, is_spare)
+            spawn(self.files.fetch_directly(download, may_be_relayed=False))
         else:
             super().fetch(effect)
 

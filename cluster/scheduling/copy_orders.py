@@ -39,7 +39,7 @@ SAFETY_SHARE = 0.25  # of the transfers on a link, for the second copies of a lo
 RECEIPT_S = 5.0  # an order that is not confirmed by then was lost
 RETRY_FIRST_S, RETRY_MOST_S = 1.0, 120.0
 PAUSE_S = 0.5  # after a failure, a node is sent nothing else for this long
-DIRECT_BYTES_MIN = 2 << 20  # less is not worth a connection between two ghosts
+DIRECT_BYTES_MIN = 256 << 10  # less is not worth a connection between two ghosts
 INDIRECT_S = 600.0  # after a direct transfer has failed, until the next is tried
 UNKNOWN_SIZE = 1 << 40  # of a transfer that an earlier leader ordered
 
@@ -136,7 +136,7 @@ class CopyOrders:
             self._setbacks.get(digest, {}).pop(writer, None)
             if is_spare:
                 self._full.pop(writer, None)
-        elif not transfer.is_cancelled and digest in self._scheduler.inputs.users:
+        elif not transfer.is_cancelled and self._is_needed(digest):
             setbacks = self._setbacks.setdefault(digest, {})
             setbacks[writer] = setbacks.get(writer, NO_SETBACK).again(
                 now, transfer.source
@@ -151,9 +151,14 @@ class CopyOrders:
     def _on_unneeded(self, digest: str) -> None:
         self._setbacks.pop(digest, None)
 
+    def _is_needed(self, digest: str) -> bool:
+        scheduler = self._scheduler
+        return digest in scheduler.inputs.users or digest in scheduler.traces.needed()
+
     def review(self) -> None:
         """Adopt an earlier leader's transfers, and end those that are pointless."""
-        workers, needed = self._scheduler.workers, self._scheduler.inputs.users
+        workers = self._scheduler.workers
+        self._setbacks = {d: s for d, s in self._setbacks.items() if self._is_needed(d)}
         for (writer, digest), source_id in self._inventory.incoming.items():
             if writer in workers and writer not in self.under_way.get(digest, ()):
                 self._adopt(digest, workers[writer], source_id)
@@ -161,10 +166,7 @@ class CopyOrders:
             for target, transfer in list(targets.items()):
                 deadline = self._receipts.get((digest, target))
                 is_lost = deadline is not None and deadline <= self._owner.now
-                is_needed = (
-                    digest in needed or digest in self._scheduler.traces.needed()
-                )
-                is_useful = is_needed and transfer.source in workers
+                is_useful = self._is_needed(digest) and transfer.source in workers
                 if is_lost or target not in workers:
                     self._remove(digest, target)
                 elif not (is_useful or transfer.is_cancelled):

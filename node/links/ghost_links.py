@@ -1,4 +1,4 @@
-"""Detours: short-lived links between two ghosts, each for one large content.
+"""Detours: short-lived links between two ghosts, for contents and chunks.
 
 All other traffic of a ghost passes its clairvoyant, which would have to send a shared
 file once for each ghost. Over detours the file flows from ghost to ghost instead.
@@ -7,11 +7,12 @@ file once for each ghost. Over detours the file flows from ghost to ghost instea
       detour (through the clairvoyant) ------> opens a port
       address, port  <------------------------
       dials, and both prove the cookie (D14) -> closes the port
-      content  ------------------------------> the only service of this link
+      content, chunks -----------------------> the only services of this link
+      closes the link once it is idle
 
 Invariants
 1. The port is open until one node has authenticated, and for OPEN_S at most.
-2. A detour serves nothing but contents.
+2. A detour serves nothing but contents and chunks.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from typing import Callable
 
 import net
 from node import wire
-from node.futures import LoopFuture
+from node.futures import LoopFuture, spawn
 from node.links.beacons import bound
 from node.links.services import Service
 from node.links.streams import Stream, Streams
@@ -31,6 +32,10 @@ from node.loop import Loop
 OPEN_S = net.HANDSHAKE_S + net.DIAL_S
 ASK_S = 5.0  # for the sender's answer
 HEARTBEAT_S = 1.0
+IDLE_S = 10.0  # without a stream, until the receiver closes the link
+RETRY_S = 600.0  # after a failure, as behind a firewall, until a node is tried again
+FAILURES_MAX = 2  # dials in a row, after which none is tried for as long
+SERVED = Service.CONTENT, Service.CHUNKS
 CALLERS_MAX = 8  # connections that have not authenticated; the oldest is dropped
 
 
@@ -41,6 +46,7 @@ class Detour:
         self.links: dict[str, net.Link] = {}  # at most one is authenticated
         self.streams = Streams(me, loop, self.links, self)
         self.is_up: LoopFuture[bool] = LoopFuture()
+        self.is_closed, self.used_at = False, loop.clock()
         self._loop, self._me = loop, me
         self._link: net.Link | None = None
 
@@ -52,7 +58,7 @@ class Detour:
 
     def close(self) -> None:
         """End the detour, and whatever it still carries."""
-        self._link = None
+        self._link, self.is_closed = None, True
         self._loop.timers.pop(self._beat, None)
         self._loop.timers.pop(self.close, None)
         while self.links:
@@ -62,6 +68,10 @@ class Detour:
         self.is_up.settle(False)
 
     def _beat(self) -> None:
+        if self.streams.ends or self._link is None or not self._link.is_dialled:
+            self.used_at = self._loop.clock()
+        elif self._loop.clock() > self.used_at + IDLE_S:
+            self.close()
         if self._link is not None:
             self._loop.timers[self._beat] = self._loop.clock() + HEARTBEAT_S
             self.send(self._link.name, "HEARTBEAT", {"root": ""})
@@ -70,7 +80,7 @@ class Detour:
 
     def on_peer(self, link: net.Link) -> None:
         """Use the first link that authenticates."""
-        self._link = link
+        self._link, self.used_at = link, self._loop.clock()
         self._loop.timers.pop(self.close, None)
         for other in [other for other in self.links.values() if other is not link]:
             other.close()
@@ -122,10 +132,43 @@ class Detours:
     ) -> None:
         self._loop, self._streams, self._me = streams.loop, streams, me
         self._codec, self._address, self._announced = codec, address, announced
+        self._dialled: dict[str, LoopFuture[Detour | None]] = {}  # by node
+        self._failures = 0
         streams.handlers[Service.DETOUR] = self._accept
+        streams.detour_to = self.streams_to
+
+    async def streams_to(self, node: str) -> Streams:
+        """Return those of a detour if one can be had, and else the ordinary ones."""
+        if node not in self._dialled:
+            if self._failures >= FAILURES_MAX:
+                return self._streams
+            self._dialled[node] = LoopFuture()
+            spawn(self._dial(node, self._dialled[node]))
+        dialled = self._dialled[node]
+        detour = await dialled
+        if detour is None:
+            return self._streams
+        if detour.is_closed:
+            if self._dialled.get(node) is dialled:
+                del self._dialled[node]
+            return await self.streams_to(node)
+        detour.used_at = self._loop.clock()
+        return detour.streams
+
+    async def _dial(self, node: str, outcome: LoopFuture[Detour | None]) -> None:
+        self._loop.timers.setdefault(self._forget, self._loop.clock() + RETRY_S)
+        try:
+            detour, self._failures = await self.open(node), 0
+        except OSError as error:
+            self._failures += isinstance(error, ConnectionError)
+            return outcome.resolve(None)
+        outcome.resolve(detour)
+
+    def _forget(self) -> None:
+        self._dialled, self._failures = {}, 0
 
     async def open(self, node: str) -> Detour:
-        """Return a detour to another ghost, or raise OSError. The caller closes it."""
+        """Return a new detour to another ghost, or raise OSError."""
         answer = await self._streams.ask(node, Service.DETOUR, ASK_S)
         address, port = answer.get("address"), answer.get("port")
         if not (isinstance(address, str) and isinstance(port, int)):
@@ -135,15 +178,13 @@ class Detours:
         link = net.dial(self._loop, detour, address, port, codec, self._address)
         detour.add(link)
         if not await detour.is_up:
-            raise OSError(f"no direct link to {address}: {link.why}")
+            raise ConnectionError(f"no direct link to {address}: {link.why}")
         return detour
 
     async def _accept(self, stream: Stream) -> None:
         """Open a port, name it, and let the first node that authenticates fetch."""
         loop, detour = self._loop, Detour(self._loop, self._me.node)
-        detour.streams.handlers[Service.CONTENT] = self._streams.handlers[
-            Service.CONTENT
-        ]
+        detour.streams.handlers.update({s: self._streams.handlers[s] for s in SERVED})
 
         def on_call() -> None:
             try:

@@ -348,6 +348,8 @@ class Streams:
     ) -> None:
         self.handlers: dict[ServiceName, Handler] = {}
         self.loop = loop
+        # On a ghost: finds a way to another that spares their clairvoyant.
+        self.detour_to: Callable[[str], Awaitable[Streams]] | None = None
         self.ends: dict[tuple[str, int], Stream] = {}  # open ones, by node and number
         self.speeds: dict[str, LinkSpeed] = {}  # by node; the latest timed is last
         self._me, self._links, self._router = me, links, router
@@ -364,6 +366,10 @@ class Streams:
         self.ends[to, self._count] = stream
         stream.open(service, args)
         return stream
+
+    async def shortest_to(self, node: str) -> Streams:
+        """Return the streams over which to fetch contents and chunks from a worker."""
+        return await self.detour_to(node) if self.detour_to else self
 
     async def ask(
         self, to: str, service: ServiceName, wait_s: float, **args: object

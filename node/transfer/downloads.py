@@ -12,7 +12,7 @@ from typing import BinaryIO, Callable, Iterator
 
 from node.contents.content_store import ContentStore, PartialContent
 from node.futures import LoopFuture
-from node.links.streams import Stream, Streams
+from node.links.streams import Stream
 from node.transfer.blocks import WRONG_BYTES, Block, BlockReader
 from node.transfer.packed_copies import PackedCopy
 
@@ -44,7 +44,7 @@ class Download:
         self.is_awaited = False  # by a user or a delivery, so it cannot be abandoned
         self.base = ""  # an earlier version that is here, from which it may differ
         self.packed = PackedCopy()
-        self.streams: Streams | None = None  # a detour's, in place of the node's own
+        self.is_direct = False  # It takes a detour, if there is one.
         self.stream: Stream | None = None
         # '' once it is stored, or why it failed
         self.outcome: LoopFuture[str] = LoopFuture()
@@ -67,7 +67,7 @@ class Download:
 
     def finish(self, error: str) -> None:
         """Tell those who wait for it how it ended."""
-        self.stream, self.streams, self.ended = None, None, time.time()
+        self.stream, self.ended = None, time.time()
         self.packed = PackedCopy()  # It is remembered for display only.
         self.outcome.resolve(error)
 

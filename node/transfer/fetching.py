@@ -16,10 +16,10 @@ from __future__ import annotations
 
 import errno
 from collections import deque
-from contextlib import closing, suppress
+from contextlib import suppress
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Awaitable, Iterable, Sequence
+from typing import Iterable, Sequence
 
 from net import Fields
 from node import wire
@@ -36,9 +36,6 @@ from node.transfer.packed_copies import PackedCopy
 from node.transfer.serving import MISSING, ContentServer, Found
 from records.compat import NamedTuple, Protocol
 from records.digests import is_in_place
-
-if TYPE_CHECKING:
-    from node.links.ghost_links import Detour
 
 COMING_MAX = 4  # wanted files that come at once, and as many batches of small ones
 OUTPUTS_MAX = 10_000  # wanted at once; others are fetched when a user asks for them
@@ -151,25 +148,18 @@ class Transfers:
         if error not in ("", ABANDONED):
             self._core.stock.on_fetch_failed(digest)
 
-    async def fetch_over(
-        self,
-        detour: Awaitable[Detour],
-        digest: str,
-        size: int,
-        source: str,
-        is_spare: bool,
-    ) -> None:
-        """Like `fetch`, over a link of its own."""
-        download = Download(digest, size, source, is_spare)
-        try:
-            with closing(await detour) as opened:
-                download.streams = opened.streams
-                error = await self._download(download, is_coming=True)
-        except OSError as problem:
-            error = words(problem)
-            self._loop.log(f"{digest} from {source}: {error}")
+    async def fetch_directly(self, download: Download, may_be_relayed: bool) -> None:
+        """Like `fetch`, over a link between two ghosts."""
+        download.is_direct, error = True, "there is no direct link"
+        if (
+            may_be_relayed
+            or await self._streams.shortest_to(download.source) is not self._streams
+        ):
+            error = await self._download(download, is_coming=True)
+        else:
+            self._loop.log(f"{download.digest} from {download.source}: {error}")
         if error not in ("", ABANDONED):
-            self._core.stock.on_fetch_failed(digest)
+            self._core.stock.on_fetch_failed(download.digest)
 
     def want(
         self, digest: str, size: int, node: str, is_file: bool, may_wait: bool = False
@@ -324,7 +314,10 @@ class Transfers:
         download.packed = PackedCopy()  # `recent` must not keep its file open.
 
     async def _receive(self, download: Download, is_coming: bool) -> str:
-        stream = download.stream = (download.streams or self._streams).open(
+        streams = self._streams
+        if download.is_direct:  # The next node of a chain can follow it meanwhile.
+            streams = await streams.shortest_to(download.source)
+        stream = download.stream = streams.open(
             download.source,
             Service.CONTENT,
             STALL_S,

@@ -6,7 +6,8 @@ from contextlib import suppress
 from typing import Mapping, Sequence
 
 from node.contents.shelf import PACK, Shelf
-from node.futures import LoopFuture
+from node.futures import LoopFuture, spawn
+from node.transfer.downloads import Download
 from node.view import twins
 from node.view.caller_link import CallerLink
 from node.view.chunk_cache import ChunkCache
@@ -79,7 +80,8 @@ class Priming:
         head, _ = await caller.ask({"ask": "sources", "packs": digests})
         for (size, digest), node in zip(packs, map(string, sequence(head["nodes"]))):
             if node:  # That worker may still be receiving it.
-                self._transfers.fetch(digest, size, node, False)
+                download = Download(digest, size, node, is_spare=False)
+                spawn(self._transfers.fetch_directly(download, may_be_relayed=True))
         for size, digest in packs:
             await self._transfers.find(digest, size, caller.node, True)
             self._contents.release([digest])

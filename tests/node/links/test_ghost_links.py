@@ -22,7 +22,9 @@ class Ghost:
     def __init__(self, loop, name, cookie):
         self.name, self.other = name * 16, None
         self.streams = Streams(self.name, loop, {}, self)
-        self.streams.handlers.update(content=self.serve, secret=self.serve)
+        self.streams.handlers.update(
+            content=self.serve, chunks=self.serve, secret=self.serve
+        )
         self.detours = ghost_links.Detours(
             self.streams,
             net.PeerHello(self.name, self.name),
@@ -96,3 +98,28 @@ def test_an_unused_port_closes_even_if_a_stranger_is_connected(monkeypatch):
 
     monkeypatch.setattr(ghost_links, "OPEN_S", 0.5)
     assert play(scenario) == (False, b"")
+
+
+def test_a_link_serves_further_requests_until_it_is_idle(monkeypatch):
+    async def scenario(a, b):
+        first, second = [await a.streams.shortest_to(b.name) for _ in range(2)]
+        while first is not a.streams and first.way_to(b.name)[0]:
+            await a.streams.loop.sleep(0.01)
+        third = await a.streams.shortest_to(b.name)
+        a.other = b.other = None
+        data = await third.open(b.name, "chunks", 30).read_all()
+        return first is second, third is first, data
+
+    monkeypatch.setattr(ghost_links, "IDLE_S", 0.1)
+    monkeypatch.setattr(ghost_links, "HEARTBEAT_S", 0.02)
+    assert play(scenario) == (True, False, DATA)
+
+
+@pytest.mark.medium
+def test_without_a_link_the_ordinary_streams_are_used_and_nobody_dials_again():
+    async def scenario(a, b):
+        first = await a.streams.shortest_to(b.name)
+        a.other = b.other = None
+        return first is await a.streams.shortest_to(b.name) is a.streams
+
+    assert play(scenario, other_cookie="x" * 40) is True
