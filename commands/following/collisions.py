@@ -36,6 +36,8 @@ class Collisions:
 def _advice(path: str) -> str:
     return (
         ". Each task writes its own copy, and further copies are numbered likewise. "
+        "If it is a scratch file, remove it in the command, or name what you want with "
+        "--results. "
         "To collect lines in one file, let the tasks print them, and redirect outside "
         f"the quotes: leoronic_map 'COMMAND' -- VALUE... >>{shlex.quote(path)}"
     )
