@@ -30,9 +30,14 @@ def expand(data: bytes, most_bytes: int) -> bytes:
     return text
 
 
-def load(data: bytes, most_bytes: int) -> object:
-    """Return the value. Raises OverLimit or ValueError."""
+def parse(text: bytes) -> object:
+    """Return the value of expanded text. Raises ValueError."""
     try:
-        return json.loads(expand(data, most_bytes).decode("ascii"))
+        return json.loads(text.decode("ascii"))
     except RecursionError:
         raise ValueError("compressed data is nested too deeply") from None
+
+
+def load(data: bytes, most_bytes: int) -> object:
+    """Return the value. Raises OverLimit or ValueError."""
+    return parse(expand(data, most_bytes))

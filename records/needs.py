@@ -425,4 +425,5 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "sudo": flag,
     "cpu": parse_features,
     "server": text_to(64),
+    "lean": flag,
 }

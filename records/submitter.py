@@ -70,7 +70,8 @@ class Submitter(NamedTuple):
     is_tools_only: bool = False  # It calls only well-known tools, and runs no code.
     calls_set_id: bool = False  # such as sudo
     features: str = ""  # of its processor; see features.py
-    server: str = ""  # one on its machine that the task uses, such as localhost:8000
+    server: str = ""  # or whatever else ties it to its machine, such as localhost:8000
+    lacks_neighbours: bool = False  # A view is to supply all but the named files.
 
     @property
     def is_warm_worker(self) -> bool:

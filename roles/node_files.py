@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Sequence
 
+from node import remembered
 from node.config.cookie import cookie_places
 from node.contents.protected import Protected
 from node.delivery.working_directory import Folder
@@ -177,6 +178,7 @@ class TaskFiles:
 
     def drop_caches(self) -> None:
         """Forget what is known about jobs, since no task is running."""
+        remembered.forget_all()
         if self._views is not None:
             self._views.forget_jobs()
             if self._has_queue:  # A ghost's own jobs may be running elsewhere.

@@ -100,6 +100,7 @@ class EndTimes:
             )
             if old is None:
                 course.scouts.add(record)
+                course.replaced += bool(course.warm_since and not record.label)
             if not course.unfinished:
                 del self._courses[job]
         for run_key, run in record.runs.items():
@@ -264,6 +265,8 @@ class EndTimes:
         if is_cautious:
             end_s *= CAUTION
         waiting = max(board.lines.waiting(record), 1)
+        if outlook.caller.is_full():
+            waiting += outlook.course.further
         most = record.needs.at_most
         allowed = most - board.lines.running(record) if most else NEVER
         rivals = [

@@ -36,7 +36,8 @@ def _submitter_at_risk(pairing: Pairing) -> Submitter | None:
     submitter = pairing.needs.submitter
     if submitter is None or pairing.choice.way.has_callers_programs:
         return None
-    return None if pairing.worker.lease or submitter.is_pool else submitter
+    is_exempt = bool(pairing.worker.lease) or submitter.is_pool
+    return None if is_exempt and not submitter.lacks_neighbours else submitter
 
 
 def unseen_files(pairing: Pairing) -> str:
@@ -55,6 +56,8 @@ def unseen_files(pairing: Pairing) -> str:
 
 def _unseen(pairing: Pairing, submitter: Submitter) -> str:
     worker, choice = pairing.worker, pairing.choice
+    if submitter.lacks_neighbours:
+        return "your compiler with its headers"
     is_unlisted = submitter.is_unlisted and choice.way is Way.PLAIN
     if asks_for_nodes_programs(pairing.needs, submitter):
         return UNLISTED if is_unlisted and choice is CALLER_IS_AWAY else ""

@@ -66,6 +66,15 @@ class Course:
         self.is_long, self.judged_at = False, -NEVER
         self.has_breach = False  # A sealed copy has tried to have an effect.
         self.scouts = Scouts()
+        self.replaced = 0  # calls of a series that came after another had ended
+
+    @property
+    def further(self) -> int:
+        """How many more calls are expected. make adds one whenever one has ended.
+
+        While it keeps that up, it is taken to go on for as long again.
+        """
+        return self.replaced if 2 * self.unfinished > self.most_unfinished else 0
 
 
 class Outlook:

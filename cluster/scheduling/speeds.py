@@ -22,6 +22,7 @@ from cluster.frames import Processor
 from records.checks import mapping, real, sequence, string
 from records.keys import hash64
 from records.record import Detail, Record
+from records.series import series_of
 
 SHORTEST_S = 0.25  # jobs with only shorter runs measure mostly the cost of starting
 START_S = 0.01  # that cost, of each run
@@ -42,12 +43,17 @@ USUAL_PROCESSOR = Processor()
 
 
 def job_of(record: Record) -> str:
-    """Return what comparable tasks share: a label, or the command without numbers."""
-    return record.label or _DIGITS.sub("", record.command[:200])
+    """Return what comparable tasks share: a label, a series or most of the command."""
+    if record.label:
+        return record.label
+    series = series_of(record)
+    return series + record.home if series else _DIGITS.sub("", record.command[:200])
 
 
 def _line_of(record: Record) -> str:
     """Return what the jobs of one command line share, whatever their values."""
+    if series_of(record):
+        return series_of(record)
     own = set(_WORD.findall(record.value[:200]))
     words = [word for word in _WORD.findall(record.command[:1000]) if word not in own]
     return str(hash64(" ".join(words)))

@@ -41,6 +41,7 @@ def choose_way(
     if worker.lease or (worker.viewless and not has_unguarded_view(worker, submitter)):
         return WayChoice(Way.PLAIN, worker.viewless or "it is borrowed")
     is_checking_view = standing.check is Checking.DUE and ELSEWHERE in standing.doubted
+    is_checking_view &= not submitter.lacks_neighbours
     blames = ANY_VIEW, views_on(worker.lasting_id)
     if is_checking_view or not standing.avoided.isdisjoint(blames):
         return WayChoice(Way.PLAIN, "the job does not work in a view")

@@ -26,7 +26,8 @@ SHELLS = _names("bash sh dash zsh ksh ash")
 # They run the command that follows their own options.
 WRAPPERS = _names(
     "env time nice nohup timeout sudo exec command builtin stdbuf taskset ionice "
-    "setsid chrt xargs parallel mpirun mpiexec valgrind strace ltrace xvfb-run busybox"
+    "setsid chrt xargs parallel mpirun mpiexec valgrind strace ltrace xvfb-run busybox "
+    "ccache"
 )
 # They run the file that they are given, or code from an option or standard input.
 INTERPRETERS = SHELLS | _names(

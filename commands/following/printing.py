@@ -60,6 +60,7 @@ ANSWER_S = 5.0  # a working node sends a piece within this time, even at 26 kbit
 POLL_FIRST_S, POLL_MAX_S = 0.1, 0.5
 PAUSE_PER_ANSWER = 5  # A machine that crawls must not spend all its time on answering.
 SAME_ERRORS_S = 3.0  # Only a task that has ended is known to repeat another's errors.
+COMPILING_S = 20.0  # for which a compiler's messages may wait for its end
 UNKNOWN_SIZE = -1
 RETURN_S = 10.0  # a node that has restarted or lost its link is back within this time
 
@@ -203,8 +204,11 @@ class OutputPrinter:
 
     def _hold_back(self, record: Record, run: Run) -> None:
         """Postpone reading a live run that is likely to be replaced, or to fail."""
+        submitter = record.needs.submitter
         if record.needs.race and self.may_hold_back:
             self.poll_at = self._call.core.now + QUICK_S
+        elif submitter and submitter.lacks_neighbours:  # A build has many such calls.
+            self.poll_at = max(self.poll_at, self._followed_at + COMPILING_S)
         elif self._is_on_probation(record, run):
             self.poll_at = max(self.poll_at, self._followed_at + QUICK_S)
         elif self.follows_failure:

@@ -49,6 +49,8 @@ class Progress:
         core = call.core
         self._call = call
         self._total = len(records)
+        # The lines of make's calls would overwrite each other, and its own.
+        self._is_one_of_many = call.caller.is_tool and call.name == "run"
         # Only the line on a terminal needs these, for the time left.
         self._unfinished = awaited(core, records) if call.caller.is_terminal(2) else []
         self._unfinished.reverse()
@@ -82,13 +84,15 @@ class Progress:
         call, core = self._call, self._call.core
         self._seen_version = core.queue.version, core.members.version
         self._update_at = core.now + UPDATE_S + len(records) / TASKS_PER_EXTRA_S
+        if self._is_one_of_many:
+            self._update_at += LOG_S
         left = awaited(core, records)
         states = Counter(records.states())
         self._counts = f"{self._total - len(left)}/{self._total} finished"
         for state in (State.RUNNING, State.FAILED):
             if states[state]:
                 self._counts += f", {states[state]} {state.value}"
-        if call.caller.is_terminal(2) and left:
+        if call.caller.is_terminal(2) and left and not self._is_one_of_many:
             call.progress(self._line(left, is_running=states[State.RUNNING] > 0))
         self._log()
         # The list is in reverse, so this keeps the first task of each line.

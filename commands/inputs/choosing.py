@@ -14,10 +14,10 @@ import re
 import time
 from contextlib import suppress
 from functools import partial
-from itertools import chain, islice
+from itertools import chain, islice, starmap
 from typing import Iterable, Iterator, Mapping, Sequence
 
-from commands.bash import syntax
+from commands.bash import compilers, syntax
 from commands.bash.known_programs import looks_like_code
 from commands.bash.mentions import Extent, Mention, Mentions, find_mentions
 from commands.bash.placeholders import Fields, Template
@@ -37,6 +37,7 @@ from commands.port.errors import UsageError, invalid_argument
 from commands.port.remote_work import Json, SiteUnreachable, WorkSite
 from commands.port.wording import quoted
 from commands.software import code_variables
+from commands.software.searches import once_per_text
 from commands.software.survey import Shell, Survey, Surveyor
 from leoronic.inputs.file_choice import FileChoice, Omission, Reason
 from leoronic.inputs.privacy import (
@@ -46,8 +47,9 @@ from leoronic.inputs.privacy import (
     is_private_umask,
 )
 from leoronic.inputs.tree import Outside, Tree, view_root
+from node.disk import has_exact_times
 from node.software.job_setting import OF_ONE_MACHINE
-from node.software.probing import ENVIRONMENT_MARKS
+from node.software.probing import ENVIRONMENT_MARKS, find_program
 from node.view.indexing import VIEWLESS_ENTRIES_MAX, Claims
 from node.workspace.snapshot import Inputs, Snapshot
 from records.compat import NamedTuple
@@ -59,6 +61,7 @@ GUESSED = "leoronic_guessed"  # another: how many of the last --send are its gue
 OF_THE_RUN = ("LEORONIC_", "PWD", "OLDPWD", "TMP")  # variables that name no input
 UNSENDABLE = [reason for reason in Reason if not reason.can_be_sent]
 ROWS_TRIED = 20  # for the addresses of servers; the others are like them
+LEAN_ENTRIES_MAX = 200  # of an index; listing these costs less than a view's questions
 INDEX_FROM_ROWS = 200  # from here on, one listing is cheaper than a lookup for each row
 
 
@@ -86,6 +89,7 @@ class InputRequest(NamedTuple):
     can_mount: bool = True  # whether the caller's own machine has views
     mirrors: bool = False  # --mirror
     copying: Copying = Copying.ALWAYS
+    trusts_views: bool = False  # whether the tasks can do without weaker ways
 
     def known_variables(self) -> dict[str, str]:
         """Return the variables with which the command's words are expanded."""
@@ -141,7 +145,7 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
     except OSError as error:
         message = f"cannot read {quoted(request.directory)}: {error.strerror}"
         raise SiteUnreachable(message) from None
-    plan = _Plan(request, tree, site.serves_views)
+    plan = _plan_for(site, tree, request)
     shared, parts = plan.shared_part(), list(plan.parts)
     code = plan.code()
     surveys = []
@@ -189,6 +193,24 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
     yield from batches
 
 
+def _plan_for(site: WorkSite, tree: Tree, request: InputRequest) -> _Plan:
+    """A compiler is sent only the files that it names, if a view can show the rest."""
+    has_view = request.can_mount and site.serves_views and not request.no_send
+    has_view &= request.trusts_views and tree.top != "/" and not view_root(tree.top)
+    if has_view and request.shell is not None:
+        environ = {
+            **site.environ,
+            **Shell(*request.shell).variables,
+            **request.variables,
+        }
+        programs = compilers.programs_if_compiling(request.commands[0])
+        if programs and all(find_program(name, environ) for name in programs):
+            plan = _Plan(request, tree, has_views=True, is_lean=True)
+            if not tree.followed:  # Only an index shows what is behind such a link.
+                return plan
+    return _Plan(request, tree, site.serves_views)
+
+
 def _survey(
     site: WorkSite,
     tree: Tree,
@@ -205,7 +227,9 @@ def _survey(
     omitted = (omission for part in parts for omission in part.omitted)
     large = {each.path for each in omitted if each.reason is Reason.LARGE_DIRECTORY}
     sent = {path for part in parts for path in part.paths}
-    claims = Claims(plan.beyond, sent, large, given.get(UNLISTED, ""))
+    claims = Claims(
+        plan.beyond, sent, large | plan.unsent_folders, given.get(UNLISTED, "")
+    )
     claims = claims._replace(consent=plan.privacy.consent, withheld=plan.withheld())
     environ = {**site.environ, **shell.variables, **given}
     others = code_variables.other_code(tree, request.commands[0], code, environ)
@@ -217,17 +241,17 @@ def _survey(
             dict.fromkeys(code_variables.looked_up_in(text), path)
         )
     survey = _with_ties(survey, tree, request, code, environ)
-    submitter = survey.submitter
+    submitter = survey.submitter._replace(lacks_neighbours=plan.is_lean)
     if UNLISTED not in given:  # Snakemake's jobs check their own paths.
         outside = plan.outside_paths(code, environ)
         outside.add_repositories(sent.union(f"{path}/" for path in large), environ)
         submitter = outside.applied_to(submitter)
         claims = claims._replace(spelled=outside.in_code)
     if plan.may_use_unsent(has_other_code=bool(others)):
-        texts = (*request.commands, *code.texts.values(), *large)
-        claims = claims._replace(
-            words={w for t in texts for w in re.findall(r"[\w.+-]+", t)}
-        )
+        texts = {**code.texts, "": " ".join([*request.commands, *large])}
+        claims = claims._replace(words=set(chain(*starmap(_words_in, texts.items()))))
+        if plan.is_lean and has_exact_times(os.stat(tree.top).st_dev):
+            claims = claims._replace(entries_max=LEAN_ENTRIES_MAX)
         if not (request.can_mount and submitter.serves_views):
             claims = claims._replace(entries_max=VIEWLESS_ENTRIES_MAX)
     claims = claims._replace(keeps_names=stores and site.serves_views)
@@ -239,6 +263,11 @@ def _survey(
         if stores:
             note_versions(site.state, survey.submitter.listed_us, plan.spellings)
     return survey
+
+
+@once_per_text
+def _words_in(path: str, text: str) -> tuple[str, ...]:
+    return tuple(set(re.findall(r"[\w.+-]+", text)))
 
 
 def _with_ties(
@@ -323,8 +352,13 @@ class _Plan:
     """The choice of files for all rows of a request."""
 
     def __init__(
-        self, request: InputRequest, tree: Tree, has_views: bool = False
+        self,
+        request: InputRequest,
+        tree: Tree,
+        has_views: bool = False,
+        is_lean: bool = False,
     ) -> None:
+        self.is_lean = is_lean  # Neither neighbours nor whole folders are sent.
         self._request, self._tree, self._has_views = request, tree, has_views
         home = Shell(*request.shell or ()).variables.get("HOME") or os.path.expanduser(
             "~"
@@ -333,7 +367,8 @@ class _Plan:
         self.privacy = PrivacyFilter(credentials_around(tree.top, home), consent)
         is_guarded = request.shell is not None and not request.no_send
         privacy = self.privacy if is_guarded else None
-        self._selector = Selector(tree, request.commands, privacy, home)
+        self._selector = Selector(tree, request.commands, privacy, home, not is_lean)
+        self.unsent_folders = self._selector.unsent_folders
         self._outside = OutsidePaths(tree, home, request.commands)
         self._spelled = SpellingCollector(tree, home)
         self.spellings = SpelledPaths()
@@ -354,7 +389,8 @@ class _Plan:
         else:
             self._choose()
         before = set(self._shared.paths)
-        if self._shared.runs_code:
+        self._shared.runs_code |= is_lean
+        if self._shared.runs_code and not is_lean:
             self._selector.add_small_files(self._shared, self._value_paths())
         named = before.union(*(part.paths for part in self.parts))
         self.small_files = {path for path in self._shared.paths if path not in named}
@@ -464,6 +500,8 @@ class _Plan:
         first = islice(self.parts, 1)  # A named folder may have code too.
         others = set(self._shared.paths).union(*(part.paths for part in first))
         nearby += sorted(filter(looks_like_code, others - self.small_files))
+        if all(map(compilers.programs_if_compiling, self._request.commands)):
+            return code_variables.includes(self._tree, named, nearby)
         return code_variables.search(self._tree, command, named, nearby)
 
     def _send(self, path: str, is_guess: bool) -> None:

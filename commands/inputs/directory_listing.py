@@ -15,7 +15,7 @@ from commands.inputs.nested_calls import inherited
 from commands.port.remote_work import Json, WorkSite
 from commands.software.survey import Survey, keep_profile
 from leoronic.inputs.tree import Tree, as_task_sees, view_root
-from node.view import entries
+from node.view.directory_index import pack_index
 from node.view.indexing import Claims, make_index
 from node.view.kept_versions import FetchNotes
 from node.workspace.run_directory import POOL_COPIES
@@ -45,7 +45,7 @@ def with_index(
     serves = survey.submitter.serves_views and site.serves_views and can_be_mounted
     files = list(survey.files)
     if stores and (serves or index.is_complete or index.withheld):
-        files.append(keep_profile(site.contents, DIRECTORY_NAME, entries.pack(index)))
+        files.append(keep_profile(site.contents, DIRECTORY_NAME, pack_index(index)))
     submitter = survey.submitter._replace(
         serves_views=serves,
         listed_us=listed_us,

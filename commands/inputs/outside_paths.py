@@ -12,15 +12,17 @@ from __future__ import annotations
 import os
 import re
 from contextlib import suppress
-from typing import Collection, Iterable, Mapping
+from typing import Collection, Iterable, Mapping, Sequence
 
 from commands.bash.mentions import Extent, Mention
 from commands.software.catalog import is_inside
 from commands.software.code_variables import is_program, is_shell_code
+from commands.software.searches import once_per_text
 from leoronic.inputs.tree import Tree
 from node.contents import git_links
 from node.software import likeness
 from node.view import places
+from records.compat import NamedTuple
 from records.submitter import SAME_FILE, SHARED_HOME, Submitter, requirement
 
 PATHS_MAX = 20  # that a worker looks for; each task's record has them
@@ -48,6 +50,7 @@ _ABSOLUTE = re.compile(
 )
 _QUOTED_ABSOLUTE = re.compile(r"""(?<=[\s(=,]["'])/\w[^"'\n$%{]{1,200}""")
 _QUOTED_RELATIVE = re.compile(r"""(?<=["'])(?:\.\.|~)/[^"'\n$%{]{1,200}""")
+_AFTER_HOME = re.compile(r"[})\"]{0,100}([\w./+-]{0,200})")
 _HOME_VARIABLE = re.compile(r'\$[{(]?HOME[})]?"?/')
 _IN_HOME = re.compile(rf"(?<!\w)~/{_REST}")
 _CHANGES_DIRECTORY = re.compile(r"\b(?:cd|pushd)\s")
@@ -57,6 +60,40 @@ _GIT = re.compile(
 )
 _GIT_EXPIRY = re.compile(rb"(?im)^\s*\w*expire\w*\s*=")
 GIT_SETTINGS = (".gitconfig", ".config/git/config")  # within ~
+
+
+class _Implied(NamedTuple):
+    """What a text uses without an absolute path."""
+
+    in_home: Sequence[str]
+    has_bare_home: bool
+    runs_git: bool
+
+
+class _InCode(NamedTuple):
+    """All that a file spells out, whatever exists."""
+
+    implied: _Implied
+    upward: Sequence[str]
+    has_bare_parent: bool
+    absolute: Sequence[str]
+
+
+def _implied_by(text: str, is_shell: bool) -> _Implied:
+    rests = (_AFTER_HOME.match(text, found.end()) for found in _HOME.finditer(text))
+    is_bare = is_shell and bool(_SHELL_HOME.search(text))
+    return _Implied([r[1] for r in rests if r], is_bare, bool(_GIT.search(text)))
+
+
+@once_per_text
+def _search(file: str, code: str) -> _InCode:
+    is_shell, code = is_shell_code(file, code), _COMMENT.sub("", code)
+    return _InCode(
+        _implied_by(code, is_shell),
+        list(dict.fromkeys(_UP.findall(code))),
+        bool(_BARE_UP.search(code) or (is_shell and _SHELL_UP.search(code))),
+        list(dict.fromkeys(_QUOTED_ABSOLUTE.findall(code) + _ABSOLUTE.findall(code))),
+    )
 
 
 class OutsidePaths:
@@ -73,7 +110,7 @@ class OutsidePaths:
         self._examined: dict[str, set[str]] = {}  # absolute paths, by their folders
         lines = "\n".join(commands)
         self._changes_directory = bool(_CHANGES_DIRECTORY.search(lines))
-        self._add_implied(lines, is_shell=False)
+        self._add_implied(_implied_by(lines, is_shell=False))
         is_bare = _BARE_UP.search(lines) and not self._changes_directory
         if is_bare or _COMPUTED_UP.search(lines):
             self._add_above("..", is_certain=False)
@@ -106,18 +143,16 @@ class OutsidePaths:
 
     def add_code(self, file: str, code: str) -> None:
         """Take in the text of a file that the line runs."""
-        is_shell, code = is_shell_code(file, code), _COMMENT.sub("", code)
-        self._add_implied(code, is_shell)
-        for path in dict.fromkeys(_UP.findall(code)):
+        found = _search(file, code)
+        self._add_implied(found.implied)
+        for path in found.upward:
             beside = os.path.join(os.path.dirname(file), path)  # as for an include
             is_near = not _leads_up(beside) and os.path.isfile(self._tree.full(beside))
             if self._exists_above(path) or not is_near:
                 self._add_above(path, self._exists_above(path))
-        if _BARE_UP.search(code) or (is_shell and _SHELL_UP.search(code)):
+        if found.has_bare_parent:
             self._add_above("..", is_certain=False)
-        for path in dict.fromkeys(
-            _QUOTED_ABSOLUTE.findall(code) + _ABSOLUTE.findall(code)
-        ):
+        for path in found.absolute:
             self._add_absolute(path, self._home)
 
     def add_repositories(
@@ -144,13 +179,12 @@ class OutsidePaths:
                     # In /tmp, a full view has only the folders of spelled-out files.
                     self.in_code[_file_near(target)] = None
 
-    def _add_implied(self, text: str, is_shell: bool) -> None:
-        for found in _HOME.finditer(text):
-            rest = re.match(r"[})\"]*([\w./+-]{0,200})", text[found.end() :][:300])
-            self._add_absolute(f"{self._home}/{rest and rest[1]}", "~")
-        if is_shell and _SHELL_HOME.search(text):
+    def _add_implied(self, implied: _Implied) -> None:
+        for rest in implied.in_home:
+            self._add_absolute(f"{self._home}/{rest}", "~")
+        if implied.has_bare_home:
             self._home_as = "~"
-        self._runs_git = self._runs_git or bool(_GIT.search(text))
+        self._runs_git |= implied.runs_git
 
     def _add_above(self, path: str, is_certain: bool) -> None:
         if not self._above or is_certain > self._is_certain:

@@ -65,7 +65,10 @@ class Selector:
         commands: Collection[str] = (),
         privacy: PrivacyFilter | None = None,
         home: str = "",
+        sends_folders: bool = True,
     ) -> None:
+        self._sends_folders = sends_folders
+        self.unsent_folders: set[str] = set()  # otherwise: those that were named
         self.tree, self._privacy, self._home = tree, privacy, home
         lines = "\n".join(commands)
         self._shell_options = [option for option in SHELL_OPTIONS if option in lines]
@@ -258,6 +261,9 @@ class Selector:
         path = location.path
         choice.add([*location.via, path])
         if join(path, "").startswith(tuple(self._forced)):
+            return
+        if not self._sends_folders:
+            self.unsent_folders.add(path or ".")
             return
         if path not in self._walked:
             self._walked[path] = self._contents(location)

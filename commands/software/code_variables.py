@@ -12,7 +12,8 @@ from collections import deque
 from itertools import islice
 from typing import Iterable, Mapping, Sequence
 
-from commands.bash import known_programs
+from commands.bash import compilers, known_programs
+from commands.software.searches import once_per_text
 from leoronic.inputs.tree import Tree
 from node.running.environment import is_executable
 from node.software import probing
@@ -40,6 +41,11 @@ _SET = re.compile(
 )
 _SHELL_START = re.compile(r"#!.{0,100}\b(?:ba|da|z|k)?sh\b")
 _COMMENT = re.compile(r"^[ \t]*#.*", re.MULTILINE)
+# A comment after code, and those of C. In a shell, /* is a pattern that no */ follows.
+_REMARK = re.compile(
+    r"""(?m)(?:\s#\s|^[ \t]{0,40}//|[;{}][ \t]{0,40}// )[^\n"']{0,200}$"""
+    r"|(?<![^\s;])/\*{1,80}\s(?s:.{0,2000}?)\s\*/"
+)
 _COMMAND = re.compile(
     r"(?m)(?:^|[;|&(`]|\b(?:do|then|else|exec) )[ \t@]{0,40}([\w.+-]+)"
 )
@@ -55,11 +61,12 @@ class Code(NamedTuple):
     paths: Sequence[str] = ()  # absolute, or beginning with ~/
     commands: Sequence[str] = ()  # the words with which its shell commands begin
     texts: Mapping[str, str] = {}  # of the files that it may run, by path
+    is_compiled: bool = False  # and not run; the texts have only what it includes
 
 
 def paths_in(code: str) -> list[str]:
     """Return the absolute paths in some code, outside its comments."""
-    found = _PATH.findall(_COMMENT.sub("", code))
+    found = _PATH.findall(_REMARK.sub("", _COMMENT.sub("", code)))
     return [(home and "~") + rest for home, rest in found]
 
 
@@ -129,6 +136,39 @@ def code_in(tree: Tree, path: str, most_bytes: int, is_source: bool = False) -> 
     return ""
 
 
+class _Finds(NamedTuple):
+    """What one file has; see Code."""
+
+    words: Sequence[str]
+    variables: Sequence[str]
+    paths: Sequence[str]
+    scripts: Sequence[str] = ()
+    commands: Sequence[str] = ()
+
+
+@once_per_text
+def _finds_in(path: str, code: str) -> _Finds:
+    words = tuple(set(re.findall(r"\w+", code)))
+    finds = _Finds(words, _read_by(path, code), paths_in(code))
+    if not is_shell_code(path, code):
+        return finds
+    commands = _COMMAND.findall(_COMMENT.sub("", code))
+    return finds._replace(scripts=sorted(_scripts_in(code)), commands=commands)
+
+
+def includes(tree: Tree, named: Iterable[str], nearby: Sequence[str]) -> Code:
+    """Like `search`, for a line that only compiles."""
+    by_name, texts = {os.path.basename(path): path for path in nearby}, {}
+    waiting, left_bytes = list(named), BYTES_MAX
+    for path in islice(waiting, FILES_MAX):  # It grows meanwhile.
+        source = code_in(tree, path, max(left_bytes, 0))
+        left_bytes -= len(source)
+        texts[path] = compilers.includes_in(source)
+        names = map(os.path.basename, texts[path].split('"'))
+        waiting += [by_name.pop(name) for name in names if name in by_name]
+    return Code(is_run=True, texts=texts, is_compiled=True)
+
+
 def search(
     tree: Tree, command: str, named: Iterable[str], nearby: Sequence[str]
 ) -> Code:
@@ -140,16 +180,16 @@ def search(
     """
     by_word = _by_word(nearby)
 
-    def mentioned_in(text: str) -> list[str]:
-        words = sorted(by_word.keys() & re.findall(r"\w+", text))
-        return [path for word in words for path in by_word.pop(word)]
+    def mentioned_by(words: Iterable[str]) -> list[str]:
+        return [p for word in sorted(by_word.keys() & words) for p in by_word.pop(word)]
 
     readers: dict[str, str] = {}
     paths: dict[str, None] = {}
     texts: dict[str, str] = {}
     scripts = _scripts_in(command)
     commands: list[str] = []
-    waiting, left_bytes = deque([*mentioned_in(command), *named]), BYTES_MAX
+    waiting = deque([*mentioned_by(re.findall(r"\w+", command)), *named])
+    left_bytes = BYTES_MAX
     for _ in range(FILES_MAX):
         if not waiting or left_bytes <= 0:
             break
@@ -158,17 +198,19 @@ def search(
             continue
         code = code_in(tree, path, left_bytes, path in scripts)
         left_bytes -= len(code)
-        if code:
-            texts[path] = code
-            if is_shell_code(path, code):
-                waiting += sorted(_scripts_in(code) - scripts)  # They may be hidden.
-                scripts |= _scripts_in(code)
-                commands += _COMMAND.findall(_COMMENT.sub("", code))
-            for name in _read_by(path, code):
-                if len(readers) < NAMES_MAX:
-                    readers.setdefault(name, path)
-        paths.update(dict.fromkeys(paths_in(code)))
-        waiting.extendleft(mentioned_in(code))
+        if not code:
+            continue
+        texts[path], finds = code, _finds_in(path, code)
+        waiting += [
+            each for each in finds.scripts if each not in scripts
+        ]  # even hidden
+        scripts.update(finds.scripts)
+        commands += finds.commands
+        for name in finds.variables:
+            if len(readers) < NAMES_MAX:
+                readers.setdefault(name, path)
+        paths.update(dict.fromkeys(finds.paths))
+        waiting.extendleft(mentioned_by(finds.words))
     texts = texts or _all_code(tree, nearby)
     return Code(
         True, readers, list(paths)[:NAMES_MAX], list(dict.fromkeys(commands)), texts

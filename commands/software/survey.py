@@ -17,7 +17,7 @@ from commands.bash import known_programs
 from commands.port.remote_work import Json, WorkSite
 from commands.software import catalog
 from commands.software.called import BUILTINS, Called
-from commands.software.code_variables import Code, is_program
+from commands.software.code_variables import Code, is_program, paths_in
 from leoronic.inputs.tree import Outside, Tree
 from node.contents.content_store import ContentStore, digest_of
 from node.software import likeness, probing, profile
@@ -130,7 +130,7 @@ class Surveyor:
         """Look up what some lines and their code call. A dry run `stores` nothing."""
         for command in commands[:COMMANDS_MAX]:
             self._read(Called(command, self._environ), "LC_" in command)
-        self._add_mentioned(code.paths)
+        self._add_in_code(code)
         in_code = (
             set(code.commands).intersection(self._listed.catalog.names) - BUILTINS
             if code.commands
@@ -179,7 +179,8 @@ class Surveyor:
     def _usage(self, command: str, code: Code) -> str:
         """Return a hash of what decides which programs and modules a line loads."""
         names = {*self._called, *self._builds}
-        texts = [command, *code.texts.values()] * (self._interprets or code.is_run)
+        loads_modules = self._interprets or (code.is_run and not code.is_compiled)
+        texts = [command, *code.texts.values()] * loads_modules
         modules = {m for text in texts for m in _LOADING.findall(text[:LOADING_CHARS])}
         places = [t for t in self._required if t.startswith((ENVIRONMENT, PATH))]
         parts = sorted(names - COMMON or names), sorted(modules), sorted(places)
@@ -205,6 +206,16 @@ class Surveyor:
         for path in called.sourced:
             self._add_environment(path, is_sourced=True)
         self._add_mentioned(called.in_code)
+
+    def _add_in_code(self, code: Code) -> None:
+        """Most C sources are only compiled. A view notices if one does run sudo."""
+        is_known = self._calls_set_id
+        self._add_mentioned(code.paths)
+        if self._calls_set_id and not is_known:
+            self._calls_set_id = False
+            for path, text in code.texts.items():
+                if not path.endswith((".c", ".cc", ".cpp")):
+                    self._add_mentioned(paths_in(text))
 
     def _add_mentioned(self, paths: Iterable[str]) -> None:
         """Require those of some paths in code that are installed programs."""

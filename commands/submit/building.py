@@ -11,7 +11,7 @@ from typing import Sequence
 
 from commands.adding import fields
 from commands.adding.options import Options
-from commands.bash import known_programs, syntax
+from commands.bash import compilers, known_programs, syntax
 from commands.bash.placeholders import Fields, PlaceholderError, Template
 from commands.following import lookup
 from commands.inputs import report
@@ -29,7 +29,7 @@ from commands.submit.variables import describe_shell, warn_of_unsent
 from records.compat import NamedTuple
 from records.needs import PROFILE_NAMES, LargeData, Needs, Workspace
 from records.record import NewTask
-from records.submitter import Submitter
+from records.submitter import NODE, Submitter
 
 VALUE_CHARS_MAX = 4096  # of a value as the record keeps it; no path is longer
 WITHHELD_MAX = 20  # paths that a record lists
@@ -117,6 +117,12 @@ class Builder:
         survey, needs = await self._reading.survey(), self._model.needs
         self.is_listed = survey.is_listed
         submitter = await machine_check.settle(self._call, needs, wishes, survey)
+        if submitter.lacks_neighbours:
+            used = compilers.local_part(self._values.command, self._call.cwd)
+            is_tied = machine_check.can_take(
+                machine_check.own_worker(self._call), needs
+            )
+            submitter = submitter._replace(server=used if is_tied else "")
         self._model = self._model._replace(needs=with_profile(needs, submitter, survey))
         if survey.locked:
             self._call.err(
@@ -217,7 +223,7 @@ async def build(
     fields.check_command(values.command)
     needs = needs._replace(start=await options.start_time(call))
     await _template(call, values, ())  # refuses a mistake before any file is read
-    given, shell = await _stdin(call, options), None
+    given, shell = await _stdin(call, options, values.command), None
     if "--staged" in options:
         shell = Shell()  # The pool's folder describes it.
     elif not options.uses_nodes_as_they_are:
@@ -287,7 +293,16 @@ async def _request(
         can_mount=await machine_check.can_mount(call, call.ghost),
         umask=call.caller.umask,
         copying=_copying(options),
+        trusts_views=_trusts_views(call, options, needs),
     )
+
+
+def _trusts_views(call: Call, options: Options, needs: Needs) -> bool:
+    """Only a plain `run` is sure to start soon, and while its caller is there."""
+    if options.verb != "run" or options.get("--programs") == NODE:
+        return False
+    is_plain = not (needs.conditions or needs.resources or needs.start)
+    return is_plain and machine_check.has_full_view(call, needs)
 
 
 def _copying(options: Options) -> Copying:
@@ -312,8 +327,8 @@ def _wishes(call: Call, options: Options, needs: Needs) -> Submitter:
     )
 
 
-async def _stdin(call: Call, options: Options) -> stdin.Stdin:
-    if stdin.is_wanted(call, options):
+async def _stdin(call: Call, options: Options, command: str) -> stdin.Stdin:
+    if stdin.is_wanted(call, options, command):
         if "--dry-run" not in options:
             return await stdin.store(call)
         call.err("standard input would be sent")

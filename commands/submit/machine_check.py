@@ -79,6 +79,29 @@ async def can_mount(call: Call, node: str) -> bool:
     return not call.core.members.facts_of(node).get("viewless")
 
 
+def own_worker(call: Call) -> Worker | None:
+    """Return the node on which a command was typed."""
+    workers, node = call.core.scheduler.workers, call.ghost or call.core.me.node_id
+    return next((each for each in workers.values() if each.node_id == node), None)
+
+
+def can_take(worker: Worker | None, needs: Needs) -> bool:
+    """Return whether a machine takes tasks, and is large enough for one."""
+    if worker is None or not worker.is_open:
+        return False
+    return worker.cores >= needs.cores and worker.memory >= needs.memory
+
+
+def has_full_view(call: Call, needs: Needs) -> bool:
+    """Return whether a machine that takes tasks could see all of the caller's."""
+    own = own_worker(call)
+    return own is not None and any(
+        can_take(w, needs) and not (w.viewless or w.lease)
+        for w in call.core.scheduler.workers.values()
+        if w.architecture == own.architecture
+    )
+
+
 def ways_of(core: Core, needs: Needs) -> dict[str, Way]:
     """Return the way of each machine that may get a task, by its name."""
     if needs.submitter is None:
@@ -193,7 +216,7 @@ def _with_needs_of_view(
     """A plain workspace at home is a last resort only where there is no view."""
     if asks_for_nodes_programs(needs, submitter):
         return submitter._replace(home="", paths=(), needs_view=False, server="")
-    if submitter.above or submitter.is_unlisted:
+    if submitter.above or submitter.is_unlisted or submitter.lacks_neighbours:
         needs = needs._replace(submitter=submitter)
         if any(choose_way(each, needs).way.has_callers_programs for each in workers):
             return submitter._replace(needs_view=True)
@@ -282,8 +305,7 @@ async def _foreign(
     if any(kind in MAY_BRING_PROGRAMS or not kind.is_worker for kind in kinds):
         certain = [text for text in certain if text in found]
     is_final = len(answers) == len(workers) and any(
-        worker.is_open and worker.cores >= needs.cores and worker.memory >= needs.memory
-        for worker in workers
+        can_take(worker, needs) for worker in workers
     )
     if certain and is_final and not is_anywhere(certain):
         nowhere = [text for text in certain if text not in found]
@@ -326,6 +348,8 @@ def _report(
             lacks.setdefault(listed(unmet, 3), []).append(worker.name)
         else:
             able.append(worker)
+    if lacks and submitter.calls_set_id:
+        call.err("other machines cannot use your programs, since one of them is set-id")
     if lacks and any(worker.is_open for worker in able):
         names = [worker.name for worker in able if worker.is_open]
         verb = "does" if len(names) == 1 else "do"

@@ -6,6 +6,7 @@ import os
 from contextlib import ExitStack
 
 from commands.adding.options import Options
+from commands.bash import compilers
 from commands.port.call import Call
 from commands.port.caller import Reply
 from commands.port.errors import Refused, UsageError
@@ -26,13 +27,13 @@ class Stdin(NamedTuple):
     text: str = ""  # all of it, if it is short
 
 
-def is_wanted(call: Call, options: Options) -> bool:
+def is_wanted(call: Call, options: Options, command: str) -> bool:
     """Return whether to send standard input; say so if that cannot be told."""
     if "-i" in options or "-n" in options:
         return "-i" in options
     if call.name != "run":
         return False
-    if call.caller.stdin_kind == "shared":
+    if call.caller.stdin_kind == "shared" and not compilers.ignores_input(command):
         call.err(
             "standard input is not sent; add -i to send it, or -n to hide this note"
         )

@@ -13,23 +13,45 @@ from commands.port.call import Call
 from commands.port.wording import listed
 from commands.submit import building, machine_check, values
 from commands.submit.building import Built
+from node.remembered import Remembered
 from records.needs import NO_NEEDS
 from records.record import NewTask, State
 from records.ways import Way, way_of
 
 FAILURES_MAX = 1000  # failed tasks on which a hint is based
 CAUSES_MAX = 20  # failed tasks whose last error message is searched for file names
+REPEATED_S = 600.0  # after a tool's call, a like one does not say what it sends
+
+_quiet_until: Remembered[float] = Remembered(100)  # by directory and usage
 
 
 async def build_single(call: Call, options: Options) -> Built | None:
     """Make the task of run or add; for --dry-run, print it and return None."""
     built = await building.build(call, options, values.single(options))
+    if "--dry-run" not in options and _is_routine(call, built):
+        built = built._replace(summary="")
     await announce(call, built)
     if "--dry-run" in options:
         await print_dry_run(call, built, [0])
         return None
     label = building.label_for(call, options.name)
     return built._replace(tasks=[built.tasks[0]._replace(label=label)])
+
+
+def _is_routine(call: Call, built: Built) -> bool:
+    """Return whether saying what is sent would only clutter another program's output.
+
+    A configure script even takes a compiler's message for a failure.
+    """
+    submitter = built.tasks[0].needs.submitter
+    if submitter is None or report.omissions(built.reply):
+        return False
+    if submitter.lacks_neighbours or not call.caller.is_tool:
+        return submitter.lacks_neighbours
+    key, now = (call.cwd, submitter.usage), call.core.now
+    is_repeated = now < (_quiet_until.get(key) or now)
+    _quiet_until.put(key, None, now + REPEATED_S, 1)
+    return is_repeated
 
 
 async def make_tasks(call: Call) -> list[NewTask]:
@@ -57,7 +79,8 @@ async def announce(call: Call, built: Built) -> None:
     ways = {}
     if submitter.is_unlisted or submitter.above or built.reply.outside:
         ways = await machine_check.able_ways(call, needs)
-    if submitter.server and machine_check.home_unless_alone(call.core, needs):
+    uses_server = submitter.server and not submitter.lacks_neighbours
+    if uses_server and machine_check.home_unless_alone(call.core, needs):
         call.err(
             f"only this machine runs the job, since it uses {submitter.server}. To use "
             "others, write this machine's address, or add: --programs node"

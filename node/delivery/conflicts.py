@@ -22,7 +22,7 @@ from typing import Sequence
 from node.contents.delivery_notes import COLLISION
 from node.contents.manifest import Entry, Kind, Reach
 from node.delivery.journal import Delivered, Provenance
-from node.workspace.bytecode_names import is_cache
+from node.workspace.cache_names import is_cache
 from records.compat import NamedTuple
 
 USUAL_UMASK = 0o002  # assumed for a caller whose own is unknown

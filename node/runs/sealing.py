@@ -16,8 +16,8 @@ from records.ways import Way, way_of
 PATHS = (
     "node/view/entering.py",
     "node/view/renaming.py",
+    "node/workspace/cache_names.py",
     "node/view/places.py",
-    "node/workspace/bytecode_names.py",
     "node/view/seal/call_filter.py",
     "node/view/seal/path_rules.py",
     "node/view/seal/call_rules.py",

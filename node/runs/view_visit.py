@@ -21,6 +21,7 @@ from records.checks import flag, mapping, real, sequence, string
 from records.compat import NamedTuple
 from records.ended import Lack, Void
 from records.needs import File
+from records.series import series_of
 from records.submitter import CATALOG_NAME, DIRECTORY_NAME
 from records.ways import Way, way_of
 
@@ -50,6 +51,7 @@ class Visit:
         self.grant = run.record.runs[run.key].detail
         self.way, submitter = way_of(self.grant), run.record.needs.submitter
         self.caller = submitter.node if submitter else ""
+        self.compiles = submitter is not None and submitter.lacks_neighbours
         # A pool's monitor notices set-id programs itself.
         self._may_gain_rights = not (
             submitter and (submitter.is_tools_only or submitter.is_pool)
@@ -96,6 +98,9 @@ class Visit:
             "trace": trace_path,
             "is_full": self.way is Way.FULL,
             "is_local": job.is_local,
+            "since": job.since_ns,
+            "has_label": bool(self._record.label),
+            "series": series_of(self._record),
             "may_gain_rights": self._may_gain_rights,
         }
         self.admission = self._views.admit(self, request)

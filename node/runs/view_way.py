@@ -49,12 +49,14 @@ from node.workspace.workspace import WorkspaceDirectory
 from records.checks import mapping, sequence, string
 from records.ended import Lack, Void
 from records.record import Record
+from records.series import series_of
 from records.ways import Way
 
 DIRECTORY_SCRATCH = "directory", "work"
 ROOT_SCRATCH = "root", "root-work"
 
 BATCH_GROWTH = 8
+LENT_FROM = 200  # inputs of a call without a label
 
 
 SOURCES = [
@@ -169,7 +171,10 @@ class ViewWay:
         for path, _ in needs.submitter.links if needs.submitter else ():
             layout.drop(path)  # The environment itself is there.
         self._visit.is_unsent_result, self._earlier = layout.is_unsent, layout.earlier
-        lending.lend(layout, job, directory.files.contents, self._lends_all, needs.data)
+        # A single call would spend longer on copies of its neighbours than on reading.
+        is_many = len(layout.items) > LENT_FROM and self._way.has_callers_programs
+        is_all = self._lends_all or (is_many and bool(series_of(self._record)))
+        lending.lend(layout, job, directory.files.contents, is_all, needs.data)
         return layout
 
     @property

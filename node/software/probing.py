@@ -12,6 +12,7 @@ import time
 from functools import lru_cache
 from typing import Iterator, Mapping
 
+from node.program import ON_PATH
 from node.running.environment import is_executable, which
 from node.software import likeness, system
 from node.software.elf import read_binary
@@ -124,6 +125,7 @@ def _is_dir(entry: os.DirEntry[str]) -> bool:
 def path_folders(environ: Mapping[str, str]) -> list[str]:
     """Return the absolute folders of the PATH. The others depend on the directory."""
     folders = environ.get("PATH", os.defpath).split(os.pathsep)
+    folders = [f for f in folders if not f.endswith(ON_PATH)]  # Each node has its own.
     return list(dict.fromkeys(f.rstrip("/") for f in folders if f.startswith("/")))
 
 

@@ -7,7 +7,7 @@ A view knows what a task has read and written, and what it could not be given.
 
 shared       entries, places, directory_index, view_frames, chunk_cache, served_bytes
 the caller   indexing, exposure, file_source, file_service, kept_versions,
-             added_names, added_inodes
+             added_names, added_inodes, confirming
 the server   view_server, mounted_trees, fuse, mirror, tracing, trace_file, mount_plan
 the slot     entering, undoing, renaming; seal/ for a sealed copy
 the worker   view_keeper, view_process, known_jobs, caller_link, lending, upper_layers,

@@ -11,23 +11,39 @@ import heapq
 import os
 import time
 from contextlib import suppress
-from typing import Collection, Container, Dict, Iterable, Mapping
+from functools import lru_cache
+from typing import Callable, Collection, Container, Dict, Iterable, Mapping, Sequence
 
 from leoronic.inputs.small_files import CACHES
 from leoronic.inputs.tree import TRANSIENT, Tree, directories_above, join
 from node.contents.protected import BOOKKEEPING
-from node.disk import discard
+from node.disk import discard, has_exact_times
+from node.remembered import Remembered
 from node.view import entries
 from records.checks import mapping, string
+from records.compat import NamedTuple
 
 NAMES_MAX = 200_000
 FOLDERS_MAX = 1000  # besides those with files that are sent
+TICK_NS = 5 * 10**7  # for which a further change may leave a folder's time as it is
+PRUNE_S = 10.0  # between two looks at all stored ones
 KEPT_BYTES_MAX = 64 << 20  # of all stored ones; a name takes a few bytes
 
 # Inode numbers, by the path of a folder in the directory and then by name. The name of
 # a folder ends with a slash.
 NamesByFolder = Dict[str, Mapping[str, int]]
 TOP = "/"  # the folder and the name under which the directory itself is entered
+
+
+class _FolderNames(NamedTuple):
+    inodes: Mapping[str, int]
+    folders: Sequence[str]
+    links: Sequence[str]
+
+
+_listings: Remembered[_FolderNames] = Remembered(2 * NAMES_MAX)  # by absolute path
+# By directory: the names that were last stored whole, and their key.
+_bases: Remembered[tuple[str, NamesByFolder]] = Remembered(2 * NAMES_MAX)
 
 
 def is_ours(name: str) -> bool:
@@ -42,24 +58,28 @@ def read_names(
     sent: Iterable[str],
     words: Collection[str] | None,
     mounts: Container[str],
-) -> NamesByFolder:
+) -> tuple[NamesByFolder, list[str]]:
     """List the folders with files that are sent, and others if there are `words`.
 
     Folders that a word names go first, and hidden ones and caches last. Another
     file system may hang, so it is entered only if it is named and answers.
+    The paths of all links in those folders are returned too.
     """
     top, paths = tree.top, set(sent)
     wanted = paths.union(*map(directories_above, paths))
     found: NamesByFolder = {TOP: {TOP: os.stat(top).st_ino}}
     pending, room, spare = [(0, 0, "")], NAMES_MAX, FOLDERS_MAX
+    is_exact = lru_cache(maxsize=None)(has_exact_times)
+    links: list[str] = []
     while pending and spare:
         rank, depth, path = heapq.heappop(pending)
         spare -= rank > 0
-        names = _names_in(f"{top}/{path}", room)
+        names = _current_names(f"{top}/{path}", room, is_exact)
         if names is None:
             continue
-        found[path], room = names, room - len(names)
-        for name in (each[:-1] for each in names if each.endswith("/")):
+        found[path], room = names.inodes, room - len(names.inodes)
+        links += [join(path, name) for name in names.links]
+        for name in names.folders:
             child = join(path, name)
             if child in wanted:
                 heapq.heappush(pending, (0, depth + 1, child))
@@ -68,11 +88,33 @@ def read_names(
             elif words is not None and f"{top}/{child}" not in mounts:
                 is_minor = name.startswith(".") or name in CACHES
                 heapq.heappush(pending, (max(rank, 2 + is_minor), depth + 1, child))
-    return found
+    return found, links
 
 
-def _names_in(folder: str, most: int) -> dict[str, int] | None:
+def _current_names(
+    folder: str, most: int, is_exact: Callable[[int], bool]
+) -> _FolderNames | None:
+    """List a folder, unless its time shows that it has the names of an earlier call."""
+    try:
+        now_ns, status = time.time_ns(), os.stat(folder)
+    except OSError:
+        return None
+    version = status.st_dev, status.st_ino, status.st_ctime_ns
+    known = _listings.get(folder, version)
+    if known is not None:
+        return known if len(known.inodes) <= most else None
+    names = _names_in(folder, most)
+    if names is None:
+        return None
+    tick_ns = TICK_NS if status.st_ctime_ns % 10**9 else 2 * 10**9
+    if status.st_ctime_ns + tick_ns < now_ns and is_exact(status.st_dev):
+        _listings.put(folder, version, names, len(names.inodes) + 1)
+    return names
+
+
+def _names_in(folder: str, most: int) -> _FolderNames | None:
     names: dict[str, int] = {}
+    links = []
     with suppress(OSError), os.scandir(folder) as listing:
         for each in listing:
             if len(names) == most:
@@ -81,7 +123,9 @@ def _names_in(folder: str, most: int) -> dict[str, int] | None:
             is_shown = is_folder or each.is_symlink() or each.is_file()
             if is_shown and not is_ours(each.name):
                 names[each.name + "/" * is_folder] = each.inode()
-        return names
+                if each.is_symlink():
+                    links.append(each.name)
+        return _FolderNames(names, [n[:-1] for n in names if n[-1] == "/"], links)
     return None
 
 
@@ -93,13 +137,31 @@ def _parse_names(value: object) -> dict[str, int]:
 
 
 class AddedNames:
-    """Those in one state directory, by a hash, so that equal ones are stored once."""
+    """Those in one state directory, by a hash, so that equal ones are stored once.
+
+    A key may have a second hash, of the folders that differ from those of the first.
+    """
 
     def __init__(self, state: str, kind: str = "names") -> None:
         self._folder = f"{state}/views/{kind}"
 
-    def store(self, names: NamesByFolder) -> str:
+    def store(self, names: NamesByFolder, directory: str = "") -> str:
         """Store some, and return their key. Raises OSError."""
+        key, base = _bases.get(directory) or ("", {})
+        news = {
+            p: n for p, n in names.items() if n is not base.get(p) and n != base.get(p)
+        }
+        if key and 2 * _count(news) <= _count(names):
+            with suppress(FileNotFoundError):
+                os.utime(f"{self._folder}/{key}")
+                gone = dict.fromkeys(sorted(base.keys() - names.keys()))
+                return f"{key} {self._write({**news, **gone})}" if news or gone else key
+        key = self._write(names)
+        if directory:
+            _bases.put(directory, None, (key, names), _count(names))
+        return key
+
+    def _write(self, names: Mapping[str, object]) -> str:
         data = entries.pack(names)
         key = entries.short_hash(data)
         path = f"{self._folder}/{key}"
@@ -107,7 +169,7 @@ class AddedNames:
             os.utime(path)
         except FileNotFoundError:
             os.makedirs(self._folder, 0o700, exist_ok=True)
-            self._prune()
+            _prune(self._folder, time.monotonic() // PRUNE_S)
             part = f"{path}.{time.monotonic_ns()}"
             with open(part, "wb") as file:
                 file.write(data)
@@ -116,20 +178,34 @@ class AddedNames:
             os.rename(part, path)
         return key
 
-    def load(self, key: str) -> NamesByFolder | None:
+    def load(self, key: str, directory: str = "") -> NamesByFolder | None:
         """Return the names with a key, unless they are no longer stored."""
+        known, base = _bases.get(directory) or ("", {})
+        found: dict[str, Mapping[str, int] | None] = {}
         with suppress(OSError, ValueError):
-            path = f"{self._folder}/{entries.parse_name(key)}"
-            os.utime(path)
-            with open(path, "rb") as file:
-                folders = mapping(entries.unpack(file.read())).items()
-            return {path: _parse_names(names) for path, names in folders}
+            for part in key.split(" "):
+                path = f"{self._folder}/{entries.parse_name(part)}"
+                os.utime(path)
+                found.update(base if part == known else _read(path))
+            return {path: names for path, names in found.items() if names is not None}
         return None
 
-    def _prune(self) -> None:
-        room = KEPT_BYTES_MAX
-        with suppress(OSError), os.scandir(self._folder) as files:
-            for each in sorted(files, key=lambda each: -each.stat().st_mtime):
-                room -= each.stat().st_blocks * 512
-                if room < 0:
-                    discard(each.path)
+
+def _count(names: NamesByFolder) -> int:
+    return sum(map(len, names.values()))
+
+
+def _read(path: str) -> dict[str, Mapping[str, int] | None]:
+    with open(path, "rb") as file:
+        folders = mapping(entries.unpack(file.read())).items()
+    return {p: None if names is None else _parse_names(names) for p, names in folders}
+
+
+@lru_cache(maxsize=2)
+def _prune(folder: str, period: float) -> None:
+    room = KEPT_BYTES_MAX
+    with suppress(OSError), os.scandir(folder) as files:
+        for each in sorted(files, key=lambda each: -each.stat().st_mtime):
+            room -= each.stat().st_blocks * 512
+            if room < 0:
+                discard(each.path)

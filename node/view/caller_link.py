@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import json
-from contextlib import closing
+from contextlib import closing, suppress
+from itertools import accumulate
 from typing import Awaitable, Callable
 
 from leoronic.inputs.tree import as_task_sees, view_root
@@ -14,7 +15,7 @@ from node.loop import Loop
 from node.view import entries, places
 from node.view.directory_index import DirectoryIndex
 from node.view.entries import AWAY
-from node.view.file_service import SEVERAL_MAX
+from node.view.file_service import CHUNKS_MAX, SEVERAL_MAX
 from node.view.view_frames import Head, split_message, take_messages
 from records.checks import sequence, string
 from records.compat import NamedTuple
@@ -48,6 +49,7 @@ class CallerLink:
         self.node = ""  # the caller's id, as the latest grant has it
         self._loop, self._streams, self._at_home = loop, streams, at_home
         self._gathered: list[tuple[Head, LoopFuture[tuple[Head, bytes]]]] = []
+        self._referred: dict[str, tuple[list[str], LoopFuture[list[bytes]]]] = {}
         self.is_here = at_home is not None
         self._about = {
             "index": (claim.index_file.size, claim.index_file.digest),
@@ -109,10 +111,10 @@ class CallerLink:
         sizes = list(sequence(head["sizes"]))
         lacking: list[tuple[int, str]] = []
         for node, numbers in by_node.items():
-            found, data = await self._from_peer(node, [f"{key}.{n}" for n in numbers])
-            sizes += ((number, size) for number, size in zip(numbers, found) if size)
-            lacking += ((n, "") for n, size in zip(numbers, found) if not size)
-            body += data
+            found = await self._from_peer(node, [f"{key}.{n}" for n in numbers])
+            sizes += ((n, len(data)) for n, data in zip(numbers, found) if data)
+            lacking += ((n, "") for n, data in zip(numbers, found) if not data)
+            body += b"".join(found)
         if lacking:
             head, data = await self._ask(
                 {**request, "chunks": lacking, "may_refer": False}
@@ -122,13 +124,28 @@ class CallerLink:
             sizes, body = [*sizes, *sequence(head["sizes"])], body + data
         return {"sizes": sizes}, body
 
-    async def _from_peer(self, node: str, names: list[str]) -> tuple[list[int], bytes]:
-        try:
-            stream = self._streams.open(node, Service.CHUNKS, PEER_S, names=names)
+    async def _from_peer(self, node: str, names: list[str]) -> list[bytes]:
+        """Return chunks, or b'' for each. Those of one turn share a stream."""
+        batch, answer = self._referred.get(node) or ([], LoopFuture())
+        if not batch or len(batch) + len(names) > CHUNKS_MAX:
+            batch, answer = self._referred[node] = [], LoopFuture()
+            self._loop.call_soon(lambda: spawn(self._ask_peer(node, batch, answer)))
+        start = len(batch)
+        batch += names
+        return (await answer)[start:][: len(names)]
+
+    async def _ask_peer(
+        self, node: str, names: list[str], answer: LoopFuture[list[bytes]]
+    ) -> None:
+        self._referred.pop(node, None)
+        chunks = []
+        with suppress(KeyError, OSError, ValueError):
+            streams = await self._streams.shortest_to(node)
+            stream = streams.open(node, Service.CHUNKS, PEER_S, names=names)
             head, body = split_message(await stream.read_all())
-            return list(map(entries.whole, sequence(head["sizes"]))), body
-        except (KeyError, OSError, ValueError):
-            return [0] * len(names), b""
+            ends = [0, *accumulate(map(entries.whole, sequence(head["sizes"])))]
+            chunks = [body[start:end] for start, end in zip(ends, ends[1:])]
+        answer.resolve(chunks + [b""] * len(names))
 
 
 class NestedLink:
@@ -148,7 +165,10 @@ class NestedLink:
 
     async def ask(self, request: Head) -> tuple[Head, bytes]:
         """Like CallerLink.ask."""
-        if request["ask"] == "check":  # Neither of the two can vouch for all of it.
+        if request["ask"] in (
+            "confirm",
+            "note",
+        ):  # Neither of the two can vouch for all of it.
             return {}, b""
         if "path" in request:
             path = string(request["path"])

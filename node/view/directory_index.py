@@ -9,13 +9,16 @@ from __future__ import annotations
 import hmac
 import json
 import os
+import zlib
 from typing import Iterator, Mapping, Sequence
 
 from leoronic.inputs.privacy import Consent
 from leoronic.inputs.tree import as_task_sees
+from node import packed_json
+from node.remembered import Remembered
 from node.view import entries, places
 from node.view.entries import FileRow, Folder, parse_absolute
-from node.workspace.bytecode_names import is_cache
+from node.workspace.cache_names import is_cache
 from records.checks import flag, mapping, sequence, string
 from records.compat import NamedTuple
 from records.needs import File
@@ -23,6 +26,12 @@ from records.submitter import Submitter
 
 FIELDS_OF_FORMAT_4 = 11  # of a scope
 WATCHED_MAX = 20  # paths that a node looks at after each run; a sample tells the user
+
+
+ROWS_MAX = 10_000  # whose text is remembered, since the next call has mostly the same
+
+_lines: Remembered[bytes] = Remembered(ROWS_MAX)
+_parsed: Remembered[Mapping[str, Folder]] = Remembered(ROWS_MAX)
 
 
 class Scope(NamedTuple):
@@ -169,15 +178,44 @@ class DirectoryIndex(NamedTuple):
         return self._replace(folders=folders)
 
 
-def parse_index(data: bytes) -> DirectoryIndex:
-    """Read what `entries.pack` made of an index. Raises ValueError."""
-    scope, signature, listed, is_complete, followed, mode, outer, *more = sequence(
-        entries.unpack(data)
-    )
-    folders = {
+def pack_index(index: DirectoryIndex) -> bytes:
+    """Return it as compressed JSON, with a line for each folder."""
+    lines = [
+        _lines.get(path, rows)
+        or _lines.put(path, rows, entries.as_json({path: rows})[1:-1], len(rows) + 1)
+        for path, rows in index.folders.items()
+    ]
+    head, tail = entries.as_json(index[:2])[:-1], entries.as_json(index[3:])[1:]
+    return zlib.compress(b"%s,{\n%s\n},%s" % (head, b",\n".join(lines), tail), 1)
+
+
+def _folders(value: object) -> dict[str, Folder]:
+    return {
         path and parse_absolute("/" + path)[1:]: entries.parse_folder(folder)
-        for path, folder in mapping(listed).items()
+        for path, folder in mapping(value).items()
     }
+
+
+def _folder_in(line: bytes) -> Mapping[str, Folder]:
+    key = line.partition(b'":{')[0]
+    folders = _parsed.get(key, line)
+    if folders is None:
+        folders = _folders(packed_json.parse(b"{%s}" % line))
+        _parsed.put(key, line, folders, sum(map(len, folders.values())) + 1)
+    return folders
+
+
+def parse_index(data: bytes) -> DirectoryIndex:
+    """Undo `pack_index`; until format 5, all is in one line. Raises ValueError."""
+    text = packed_json.expand(data, entries.EXPANDED_BYTES_MAX)
+    head, _, rest = text.partition(b"\n")
+    lines, _, tail = rest.rpartition(b"\n")
+    scope, signature, listed, is_complete, followed, mode, outer, *more = sequence(
+        packed_json.parse(head + tail)
+    )
+    folders = _folders(listed)
+    for line in lines.split(b",\n"):
+        folders.update(_folder_in(line))
     # Version 1.3 has none of these.
     withheld, names, examined_max = more or [{}, "", entries.SIGNED_MAX]
     links = [string(path) for path in sequence(followed)]

@@ -6,7 +6,7 @@ import json
 import stat
 import zlib
 from hashlib import sha256
-from typing import Dict, Sequence
+from typing import Dict, Iterable
 
 from node import packed_json
 from records.checks import flag, mapping, sequence, string
@@ -15,6 +15,7 @@ from records.compat import NamedTuple
 CHUNK_BYTES = 128 << 10  # of a file; the kernel reads this much at a time
 EXPANDED_BYTES_MAX = 64 << 20  # of a listing: about 500,000 names
 OWN_BYTES_MAX = 256 << 20  # ... if this machine has made it
+LOOKUPS_MAX = 200  # in a huge folder; more round trips would cost more than its names
 AT_CALLER = -1  # in place of an offset, for a lent input that the store lacks
 SIGNED_MAX, UNSIGNED_MAX = 2**63 - 1, 2**64 - 1
 
@@ -144,9 +145,14 @@ def parse_folder(value: object) -> Folder:
     return {parse_name(name): parse_row(row) for name, row in mapping(value).items()}
 
 
+def as_json(value: object) -> bytes:
+    """Return a value as one line of JSON."""
+    return json.dumps(value, separators=(",", ":")).encode("ascii")
+
+
 def pack(value: object) -> bytes:
     """Return a value as compressed JSON."""
-    return zlib.compress(json.dumps(value, separators=(",", ":")).encode("ascii"), 1)
+    return zlib.compress(as_json(value), 1)
 
 
 def pack_folder(folder: Folder) -> bytes:
@@ -170,13 +176,13 @@ def version_key(path: str, row: FileRow) -> str:
     return short_hash(ascii((path, *row[1:5])).encode())
 
 
-def look_of(row: FileRow | None) -> object:
+def stamp(mode: int, size: int, modified_ns: int, changed_ns: int, inode: int) -> str:
     """Return what a lookup has depended on. A directory's times change too often."""
-    if row is not None and row.is_directory:
-        return row.mode, row.inode
-    return row and tuple(row)
+    if stat.S_ISDIR(mode):
+        return "%x %x" % (mode, inode)
+    return "%x %x %x %x %x" % (mode, inode, size, modified_ns, changed_ns)
 
 
-def summary_of(looks: Sequence[object], names: Sequence[Sequence[str]]) -> str:
-    """Return a hash of the outcomes of some lookups and listings."""
-    return short_hash(ascii((looks, names)).encode())
+def hash_of_names(names: Iterable[str]) -> str:
+    """Return what a listing has depended on."""
+    return short_hash(ascii(sorted(names)).encode())

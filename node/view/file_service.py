@@ -3,7 +3,8 @@
     view    the request is JSON; the answer is a line of JSON, and then bytes
     chunks  `names` of chunks in this node's cache; the same kind of answer
 
-A chunk leaves the caller once (D18): a second worker is told which worker has it.
+A chunk leaves the caller once (D18): a second worker is told which worker has it. Each
+passes it on to two others, so that no link carries it for a whole room.
 """
 
 from __future__ import annotations
@@ -11,18 +12,20 @@ from __future__ import annotations
 import hmac
 import json
 import threading
+import time
 from collections import OrderedDict
-from functools import partial
 from typing import TYPE_CHECKING, Awaitable, Callable, Mapping, Sequence
 
 from node.links.streams import Stream
 from node.loop import Loop
 from node.view import entries, indexing
 from node.view.chunk_cache import ChunkCache
+from node.view.confirming import confirm
 from node.view.directory_index import read_index
 from node.view.entries import Denied, parse_absolute, parse_row
 from node.view.file_source import Asker, FileSource, SourceSite
 from node.view.job_outlook import JobOutlook
+from node.view.places import descent
 from node.view.served_bytes import parse_spans
 from node.view.view_frames import join_message, with_length
 from records.checks import DIGEST, flag, mapping, sequence, string
@@ -34,7 +37,8 @@ REQUEST_BYTES_MAX = 16 << 20
 CHUNKS_MAX = 64  # in one request
 SEVERAL_MAX = 64  # requests that travel as one
 SOURCES_MAX = 8  # indexes that are kept parsed
-HOLDERS_MAX = 20_000  # chunks whose first recipient is remembered: 2.5 GB of files
+HOLDERS_MAX = 20_000  # chunks whose recipients are remembered: 2.5 GB of files
+TURNS_MAX = 16  # of the recipients that are next to pass a chunk on
 IDLE_S = 30.0  # after the last request, all of that is forgotten
 COMING_S, LOOK_S = 2.0, 0.01  # a chunk may still be on its way to its first recipient
 HOME = ""  # in place of a node's id: the caller's own node asks
@@ -49,7 +53,7 @@ def answer(
     source: FileSource,
     request: Mapping[str, object],
     node: str,
-    holders: OrderedDict[str, str],
+    holders: OrderedDict[str, Sequence[str]],
 ) -> bytes:
     """In a thread: answer a node. Raises KeyError or ValueError for a bad request."""
     asker = Asker(string(request["job"]), entries.whole(request["since"]), node == HOME)
@@ -69,14 +73,15 @@ def answer(
             version = parse_absolute(request["path"]), parse_row(request["row"])
             spans = parse_spans(request["spans"])
             return join_message({"sum": source.checksum(asker, *version, spans)})
-        if kind == "check":
-            looked_up, listed = (
-                list(map(parse_absolute, sequence(request[name])))
-                for name in ("looked_up", "listed")
-            )
+        if kind in ("confirm", "note"):
             rows = mapping(request["read"]).items()
             read = {parse_absolute(path): parse_row(row) for path, row in rows}
-            return join_message({"sum": source.check(asker, looked_up, listed, read)})
+            found = confirm(source, asker, request) if kind == "confirm" else {}
+            changed = set(sequence(found.get("changed", [])))
+            source.note_read(
+                asker, {p: read[p] for p in read if changed.isdisjoint(descent(p))}
+            )
+            return join_message(found)
         if kind == "take":
             needed, optional = (
                 list(map(string, sequence(request[name])))
@@ -95,9 +100,10 @@ def _list(source: FileSource, asker: Asker, request: Mapping[str, object]) -> by
     elif request["ask"] == "examine":
         names = list(map(string, sequence(request["names"])))
         found = source.examine(asker, path, names)
-    elif request.get("unless_huge") and source.is_huge(asker, path):
-        return join_message({"is_huge": True})
     else:
+        lookups = request.get("unless_huge") and source.lookups_in(asker, path)
+        if lookups:
+            return join_message({"lookups": lookups})
         return join_message({}, source.packed_listing(asker, path))
     return join_message({}, entries.pack(found))
 
@@ -107,7 +113,7 @@ def _read(
     asker: Asker,
     request: Mapping[str, object],
     node: str,
-    holders: OrderedDict[str, str],
+    holders: OrderedDict[str, Sequence[str]],
 ) -> bytes:
     path, row = parse_absolute(request["path"]), parse_row(request["row"])
     pairs = map(sequence, sequence(request["chunks"])[:CHUNKS_MAX])
@@ -121,10 +127,12 @@ def _read(
         with _CLAIMING:
             for number in numbers:
                 name = f"{key}.{number}"
-                if may_refer and holders.get(name, node) != node:
-                    referred[number] = holders[name]
+                turns = holders.get(name, ())
+                if may_refer and turns and node not in turns:
+                    referred[number] = turns[0]
+                    holders[name] = (*turns[1:], node, node)[:TURNS_MAX]
                 else:
-                    holders[name] = node
+                    holders[name] = node, node
             while len(holders) > HOLDERS_MAX:
                 holders.popitem(last=False)
         return [number for number in numbers if number not in referred]
@@ -164,7 +172,9 @@ class FileService:
         self._packs: PackService | None = None
         self._cache = ChunkCache(site.own[0])
         self._sources: dict[tuple[str, bool], FileSource] = {}  # as for `source`
-        self._holders: OrderedDict[str, str] = OrderedDict()  # by a chunk's name
+        self._holders: OrderedDict[str, Sequence[str]] = (
+            OrderedDict()
+        )  # by a chunk's name
 
     async def serve(self, stream: Stream) -> None:
         """Serve Service.VIEW."""
@@ -240,12 +250,14 @@ class FileService:
 
     async def serve_chunks(self, stream: Stream, names: list[str]) -> None:
         """Serve Service.CHUNKS."""
-        until, found = self._loop.clock() + COMING_S, []
-        for name in map(string, names[:CHUNKS_MAX]):
-            read = partial(self._cache.stored, name)
-            data = await self._loop.in_thread(read)
+        until = self._loop.clock() + COMING_S
+
+        def read(name: object) -> bytes:
+            data = self._cache.stored(string(name))
             while not data and self._loop.clock() < until:
-                await self._loop.sleep(LOOK_S)
-                data = await self._loop.in_thread(read)
-            found.append(data)
+                time.sleep(LOOK_S)
+                data = self._cache.stored(string(name))
+            return data
+
+        found = await self._loop.in_thread(lambda: [*map(read, names[:CHUNKS_MAX])])
         stream.end(join_message({"sizes": list(map(len, found))}, b"".join(found)))

@@ -3,7 +3,8 @@
     list    a directory's entries
     look up one of them, if the directory is huge or withheld
     examine the real rows for some of them, which a listing has left unexamined
-    check   whether all that an earlier job has looked at is unchanged
+    confirm what an earlier job has looked at; see confirming.py
+    note    the files that a job has read without asking
     read    chunks of one version of a file
     sum     the checksum of some bytes of one; see served_bytes.py
     take    whole files of the directory, stored like inputs, to replace dummies
@@ -54,6 +55,8 @@ from records.needs import File
 
 SAMPLE_BYTES = 4096  # of a chunk, to see whether compressing it is worth the time
 SHARED_S = 3.0
+NAMES_PER_LOOKUP = 100  # Listing so many costs as much as one request.
+LOOKUPS_MIN = 12  # Few tasks need fewer names of a folder.
 FUTURE_NS = 10**9  # a later time is a clock's fault, not a change
 
 
@@ -99,7 +102,11 @@ class FileSource:
         self._noted: set[tuple[str, str, int]] = set()  # jobs, paths and versions
         self._shared: dict[tuple[Asker, str], bytes] = {}  # see `packed_listing`
         self._shared_until, self._turn = 0.0, threading.Lock()
-        self._names = AddedNames(site.own[0]).load(index.names) if index.names else {}
+        self._names = (
+            AddedNames(site.own[0]).load(index.names, index.scope.directory)
+            if index.names
+            else {}
+        )
         self._inodes = AddedInodes(index, self._names or {})
         self._rules = IgnoreRules()
         with suppress(OSError):
@@ -157,18 +164,30 @@ class FileSource:
             )
         return self._all_as_added(asker, real or path, folder)
 
-    def is_huge(self, asker: Asker, path: str) -> bool:
-        """Return whether to look names up in a directory, instead of listing it.
+    def lookups_in(self, asker: Asker, path: str) -> int:
+        """Return how many names to look up in a directory before listing it.
 
         A job's trace needs the listing, to tell which names are absent.
         """
         with suppress(Denied, OSError):
             if asker.is_at_home or not asker.job:
-                real = self._open_folder(asker, path)
-                if indexing.has_more(real, self._index.examined_max):
+                real, then = (
+                    self._open_folder(asker, path),
+                    self._names_at_add(asker, path),
+                )
+                count = (
+                    0
+                    if asker.job or self._scope.caseless
+                    else len(then or ()) // NAMES_PER_LOOKUP
+                )
+                if count < LOOKUPS_MIN and indexing.has_more(
+                    real, self._index.examined_max
+                ):
+                    count = entries.LOOKUPS_MAX
+                if count >= LOOKUPS_MIN:
                     self._exposure.credentials.note_usual(real)
-                    return True
-        return False
+                    return min(count, entries.LOOKUPS_MAX)
+        return 0
 
     def look_up(self, asker: Asker, path: str, name: str) -> Folder:
         """Return the part of a listing that has a name."""
@@ -299,27 +318,12 @@ class FileSource:
         earlier = (each for each in kept if each.changed_ns <= asker.since_ns)
         return max(earlier, key=lambda each: each.changed_ns, default=None)
 
-    def check(
-        self,
-        asker: Asker,
-        looked_up: Sequence[str],
-        listed: Sequence[str],
-        read: Mapping[str, FileRow],
-    ) -> str:
-        """Return a hash of these paths as they are now."""
-        by_folder: dict[str, list[str]] = {}
-        for parent, name in map(os.path.split, looked_up):
-            by_folder.setdefault(parent, []).append(name)
-        shown = {p for p, each in by_folder.items() if self._open_for(asker, p, each)}
-        looks = []
-        for path in looked_up:
-            row = indexing.row_at(path) if os.path.dirname(path) in shown else None
-            if row and not row.is_directory and 0 < asker.since_ns < row.changed_ns:
-                row = row._replace(size=-1)  # `read` has to judge it afresh.
-            looks.append(entries.look_of(row))
-        names = [sorted(self.listing(asker, path)) for path in listed]
-        self._note(asker, read)
-        return entries.summary_of(looks, names)
+    def may_look_up(self, asker: Asker, path: str, names: Iterable[str]) -> bool:
+        """Return whether to tell which of some names a directory has."""
+        try:
+            return bool(self._open_for(asker, path, names))
+        except Denied:
+            return False
 
     # --- bytes ------------------------------------------------------------------------
 
@@ -348,7 +352,7 @@ class FileSource:
             }
             for number in claim([n for n in wanted if n not in chunks]):
                 chunks[number] = _compressed(chunk(number))
-        self._note(asker, {path: row})
+        self.note_read(asker, {path: row})
         return chunks
 
     def checksum(
@@ -444,7 +448,7 @@ class FileSource:
             full = places.child_of(top, path)
             if self._locate(asker, full, rows[full]) != sources[path]:
                 raise BlockingIOError(f"{path} has just been replaced")
-        self._note(asker, rows)
+        self.note_read(asker, rows)
         return TakenFiles(inputs.files, withheld)
 
     def _locate(self, asker: Asker, path: str, row: FileRow) -> str:
@@ -502,7 +506,8 @@ class FileSource:
         finally:
             os.close(fd)
 
-    def _note(self, asker: Asker, files: Mapping[str, FileRow]) -> None:
+    def note_read(self, asker: Asker, files: Mapping[str, FileRow]) -> None:
+        """Note which versions a job has used, for --resume."""
         versions = {p: (asker.job, p, row.changed_ns) for p, row in files.items()}
         new = [path for path in files if versions[path] not in self._noted]
         self._noted.update(versions.values())

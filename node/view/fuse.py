@@ -1,7 +1,7 @@
-"""The FUSE protocol, for a read-only file system that never changes. No I/O.
+"""The FUSE protocol, for a read-only file system. No I/O.
 
 <linux/fuse.h> defines the structures, which are the same on 32 and 64 bits. Every
-answer is valid for ever, so the kernel asks each question once. The caller's access
+answer is valid until it is withdrawn, so the kernel asks each question once. Access
 times are unknown, so every file counts as just used.
 """
 
@@ -25,7 +25,8 @@ MAJOR, MINOR = 7, 31
 WANTED_FLAGS = 1 | 1 << 18 | 1 << 23
 FOREVER_S = 1 << 30
 PAGE_BYTES = 4096
-KEEP_CACHE, NOTIFY_STORE = 2, 4
+KEEP_CACHE = 2
+NOTIFY_INVAL_ENTRY, NOTIFY_STORE = 3, 4
 
 
 class Opcode(IntEnum):
@@ -107,6 +108,15 @@ def stored(node: int, offset: int, data: bytes) -> bytes:
     body = struct.pack("=QQI4x", node, offset, len(data))
     size = REPLY_HEADER.size + len(body) + len(data)
     return REPLY_HEADER.pack(size, NOTIFY_STORE, 0) + body + data
+
+
+def withdrawn(parent: int, text: str) -> bytes:
+    """Return the message after which the kernel looks a name up again."""
+    name = text.encode("utf-8", "surrogateescape")
+    body = struct.pack("=QI4x", parent, len(name)) + name + b"\0"
+    return (
+        REPLY_HEADER.pack(REPLY_HEADER.size + len(body), NOTIFY_INVAL_ENTRY, 0) + body
+    )
 
 
 def disk_status() -> bytes:

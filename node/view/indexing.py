@@ -14,15 +14,18 @@ from collections import deque
 from contextlib import suppress
 from functools import lru_cache
 from itertools import islice
+from operator import attrgetter
 from typing import Collection, Container, Iterable, Iterator, Mapping
 
 from leoronic.inputs.credentials import has_known_name
 from leoronic.inputs.privacy import Consent, is_private
 from leoronic.inputs.small_files import ignore_rules
-from leoronic.inputs.tree import Tree, join, real_path, view_root
+from leoronic.inputs.tree import Tree, directories_above, join, real_path, view_root
 from node.contents import sqlite_files
 from node.contents.filesystem import write_all
 from node.disk import forgets_inodes
+from node.program import ON_PATH
+from node.remembered import Remembered
 from node.software.likeness import place_of
 from node.software.mounts import mount_sources
 from node.view import places
@@ -49,6 +52,8 @@ NAMED_MAX = 20_000  # paths outside the directory; further ones must be public
 PROBED_MAX = 20  # folders, and names in each, that are tried in another case
 KEY_BYTES = 32
 _key_lock = threading.Lock()  # A node's first adds may come at the same time.
+_VERSION = attrgetter(*"st_mode st_size st_mtime_ns st_ctime_ns st_ino st_dev".split())
+_plain_folders: Remembered[Folder] = Remembered(2 * ENTRIES_MAX)  # by absolute path
 MODULE_VARIABLES = (
     "PYTHONPATH PERL5LIB R_LIBS R_LIBS_USER RUBYLIB NODE_PATH LD_LIBRARY_PATH "
     "VIRTUAL_ENV CONDA_PREFIX".split()
@@ -187,14 +192,20 @@ def make_index(
     """List a directory, and sign the scope of a job that is added in it."""
     home = os.path.realpath(environ.get("HOME") or os.path.expanduser("~"))
     walk = _Walk(tree, claims, os.path.realpath(state))
-    is_complete = walk.run(only_top=is_wide(tree.top, home))
+    only_top, sources, names = is_wide(tree.top, home), mount_sources(), ""
+    is_complete = walk.run(only_top)
+    if claims.keeps_names and not is_complete:
+        found, links = read_names(tree, claims.sent, claims.words, sources)
+        found = {path: each for path, each in found.items() if path not in walk.folders}
+        names = AddedNames(state).store(found, tree.top) if found.keys() - {TOP} else ""
+        if claims.entries_max < ENTRIES_MAX and not only_top:
+            walk.follow(links[:ENTRIES_MAX])
     named = {*walk.targets, *_expanded(claims.outside, tree.top, home)}
     if claims.outer is not None:
         named.add(view_root(tree.top) + claims.outer.directory.rstrip("/"))
     present = sorted(filter(os.path.exists, named))[:NAMED_MAX]
     written = sorted(named.difference(present))[:NAMED_MAX]
     folders = {*present, *map(os.path.dirname, written)}
-    sources = mount_sources()
     own = _own_folders(tree.top, home, named, sources)
     prefixes = sorted(set(_prefixes(environ, home)))
     opened = [*claims.consent.opened, *filter(_is_all_private, prefixes)]
@@ -219,11 +230,6 @@ def make_index(
         caseless=_caseless([tree.top, *sorted(set(map(os.path.dirname, present)))]),
         is_in_git=any(os.path.exists(f"{f}/.git") for f in places.descent(tree.top)),
     )
-    names = ""
-    if claims.keeps_names and not is_complete:
-        found = read_names(tree, claims.sent, claims.words, sources)
-        found = {path: each for path, each in found.items() if path not in walk.folders}
-        names = AddedNames(state).store(found) if found.keys() - {TOP} else ""
     signature = scope.signature(signing_key(state))
     followed = sorted(tree.followed.intersection(claims.sent))
     mode = os.stat(tree.top).st_mode & 0o777
@@ -318,7 +324,7 @@ def _real(path: str) -> str:
 def _prefixes(environ: Mapping[str, str], home: str) -> Iterator[str]:
     for name in ("PATH", *MODULE_VARIABLES):
         for given in environ.get(name, "").split(os.pathsep):
-            if not (given.startswith("/") and os.path.isdir(given)):
+            if given[:1] != "/" or given.endswith(ON_PATH) or not os.path.isdir(given):
                 continue
             folder = _real(given)
             parent, last = os.path.split(folder)
@@ -336,6 +342,19 @@ def _is_all_private(prefix: str) -> bool:
         row_at(f"{prefix}/{name}") for name in ("pyvenv.cfg", "conda-meta/history")
     )
     return any(mark is not None and is_private(mark.mode) for mark in marks)
+
+
+def _statuses_in(path: str, most: int) -> dict[str, tuple[int, ...]] | None:
+    """Return all that a folder's rows depend on, unless it is too large or changing."""
+    fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        with suppress(OSError), os.scandir(fd) as listing:
+            found = list(islice(listing, max(most, 0) + 1))
+            if len(found) <= most:
+                return {e.name: _VERSION(e.stat(follow_symlinks=False)) for e in found}
+        return None
+    finally:
+        os.close(fd)
 
 
 class _Walk:
@@ -358,11 +377,11 @@ class _Walk:
         while pending:
             path = pending.popleft()
             try:
-                if has_more(self._tree.full(path), room):
-                    return False
-                folder = dict(self._entries(path, only_top))
+                folder = self._list(path, room, only_top)
             except OSError:  # A task that uses it gets the caller's answer then.
                 continue
+            if folder is None:
+                return False
             self.folders[path], room = folder, room - len(folder)
             if only_top:
                 return False
@@ -372,6 +391,38 @@ class _Walk:
                 if stat.S_ISDIR(row.mode) and row is not SOME_MOUNT
             ]
         return self._is_whole
+
+    def follow(self, links: Iterable[str]) -> None:
+        """Add the targets of links that a short index leaves out."""
+        for path in links:
+            row = row_at(self._tree.full(path))
+            way = [(path, False), *((p, True) for p in directories_above(path) if p)]
+            if row and not any(self._rules.matches(*each) for each in way):
+                self._examined(path, row, only_top=False)
+
+    def _list(self, path: str, room: int, only_top: bool) -> Folder | None:
+        """Return a folder's entries; None if there are too many. Raises OSError."""
+        full = self._tree.full(path).rstrip("/")
+        is_plain = not (self._rules or self._claims.unlisted or self._has_mounts(path))
+        statuses = _statuses_in(full + "/", room) if is_plain else None
+        known = _plain_folders.get(full, statuses)
+        if known is not None:
+            return known
+        if has_more(full + "/", room):
+            return None
+        folder = dict(self._entries(path, only_top))
+        # Links and the logs of databases depend on more than their own status.
+        if statuses == {name: (*row[:5], row.device) for name, row in folder.items()}:
+            if not any(
+                r.target or n.endswith(sqlite_files.COMPANIONS)
+                for n, r in folder.items()
+            ):
+                _plain_folders.put(full, statuses, folder, len(folder) + 1)
+        return folder
+
+    def _has_mounts(self, path: str) -> bool:
+        above = map(os.path.dirname, self._tree.remote.points)
+        return any(folder == self._tree.real_directory(path) for folder in above)
 
     def withheld(self) -> Iterator[tuple[str, FileRow]]:
         """Yield the withheld files, wherever `run` has stopped."""

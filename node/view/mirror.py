@@ -2,7 +2,7 @@
 
 Nothing in a mirror waits. What it does not know, it asks for and raises Unanswered, and
 the server tries again after the next answer. Whatever the kernel has been told stays
-true for as long as the mirror exists. A file such as /etc/passwd may be rewritten at
+true while its job has the mirror. A file such as /etc/passwd may be rewritten at
 any time, so it is *pinned*: it is read whole before the kernel learns its size.
 """
 
@@ -16,6 +16,7 @@ from functools import partial
 from itertools import count, islice, takewhile
 from typing import Callable, Collection, Iterable, Iterator, Mapping, NoReturn, Sequence
 
+from leoronic.inputs.credentials import is_at_or_below
 from node.packed_json import OverLimit
 from node.view import chunk_cache, entries, indexing, places, twins
 from node.view.chunk_cache import OWN_COPY, ChunkCache
@@ -24,6 +25,7 @@ from node.view.entries import (
     AWAY,
     CHUNK_BYTES,
     FOLDER,
+    LOOKUPS_MAX,
     TOO_LARGE,
     WITHHELD,
     Denied,
@@ -56,7 +58,6 @@ FILE_BYTES = 8 << 10  # ... and as the handling of one more file
 SUBFOLDERS_MAX = 40  # that are listed because one of them is needed
 NAMES_MAX = 400  # in a folder whose subfolders probably belong together
 PACKAGE_DEPTH = 4  # Folders above this, as in /usr/share, are large and unrelated.
-LOOKUPS_MAX = 200  # in a huge folder; more round trips would cost more than its names
 EXAMINED_STEP, EXAMINED_MAX = 16, 4096  # names; 200,000 take 160 requests
 PINNED_BYTES_MAX = 8 << 20  # in memory; it also bounds what `du /var` fetches
 REPORTED_MAX = 1000  # files in one request
@@ -76,6 +77,8 @@ class Supply:
     ) -> None:
         self.ask, self.scope = ask, scope
         self.is_local = is_local  # The caller's files can be read directly.
+        self.since_ns = 0  # see Asker
+        self.has_label = True  # Otherwise nothing can resume it, so no read is noted.
         self.trace: TraceFile | None = None
         self.packs = PackedPages()
         self.is_foreseen = False  # The packs are from a view, and need no refining.
@@ -102,6 +105,8 @@ class Mirror:
         self._lookups_left: dict[str, int] = {}
         self._examining: dict[str, int] = {}  # by folder: the size of the next batch
         self._cache, self.points = cache, points
+        # An earlier job's listings. Their names are confirmed, but not their rows.
+        self._inherited: set[str] = set()
         self._invented: set[str] = set()  # the points that the caller does not have
         self._asked: set[str] = set()  # paths of directories, and names of chunks
         self._denied: dict[str, Denied] = {}  # ... until `forget_denials`
@@ -185,6 +190,9 @@ class Mirror:
             self._ask_about(
                 path, request, lambda f: self.seen.update({path: f.get(name)})
             )
+        if parent in self._inherited and name in self.folders.get(parent, ()):
+            del self.folders[parent]
+            self._inherited.remove(parent)
         folder = self._folder(parent)
         if name not in folder and places.is_within_any(
             parent, self.supply.scope.caseless
@@ -198,6 +206,8 @@ class Mirror:
         is_mount = row == entries.SOME_MOUNT  # It may hang, so it is examined alone.
         if is_mount and path in self.points:
             raise Denied(entries.UNFOLLOWED, path)  # `row` can do without it.
+        if parent not in self._examining:  # Other jobs may have the same listing.
+            folder = self.folders[parent] = dict(folder)
         batch = 0 if is_mount else self._examining.get(parent, 0)
         self._examining[parent] = min(batch + EXAMINED_STEP, EXAMINED_MAX)
         names = [name, *islice((n for n, r in folder.items() if r is row), batch)]
@@ -296,8 +306,8 @@ class Mirror:
             if head["denied"] == WITHHELD:
                 self._lookups_left[path] = LOOKUPS_MAX
             return
-        if "is_huge" in head:
-            self._lookups_left[path] = LOOKUPS_MAX
+        if "lookups" in head:
+            self._lookups_left[path] = entries.whole(head["lookups"])
             return
         try:
             listing = entries.unpack(body, is_own=self.supply.is_local)
@@ -307,15 +317,63 @@ class Mirror:
         if levels:
             self._list_below(path, levels - 1)
 
-    def check_request(self) -> tuple[Head, str]:
-        """Return the request that tests it for another job, and the right answer."""
-        listed = [path for path in self.listed if path not in self._invented]
-        looks = [entries.look_of(row) for row in self.seen.values()]
-        names = [sorted(name for name, _ in self.listed[path][2:]) for path in listed]
-        is_system = self.supply.scope.is_system
-        read = {p: row for p, row in self.read_files.items() if not is_system(p)}
-        request = {"looked_up": list(self.seen), "listed": listed, "read": read}
-        return {"ask": "check", **request}, entries.summary_of(looks, names)
+    # --- passing it on to a later job -------------------------------------------------
+
+    def hand_over(self, supply: Supply) -> Head:
+        """Change to another job; return the request of confirming.py."""
+        known_ns, self.supply = self.supply.since_ns, supply
+        folders = {*self.folders, *map(_parent, self.seen)}
+        system = set(filter(supply.scope.is_system, folders))
+        kept = () if supply.has_label else system  # A trace must have current rows.
+        self.folders = {p: rows for p, rows in self.folders.items() if p in kept}
+        self._inherited = set(self.folders)
+        stamps: dict[str, dict[str, str]] = {folder: {} for folder in folders}
+        for path, row in self.seen.items():
+            parent, _, name = path.rpartition("/")
+            if row is not None or parent not in system:
+                stamps[parent or "/"][name] = entries.stamp(*row[:5]) if row else ""
+        listed = {
+            path: entries.hash_of_names(name for name, _ in rows[2:])
+            for path, rows in self.listed.items()
+            if path not in self._invented
+        }
+        files = self.read_files.items() if supply.has_label else ()
+        read = {path: row for path, row in files if not supply.scope.is_system(path)}
+        self._successors = {p: r for p, r in self._successors.items() if p in self.seen}
+        self._reported.clear()
+        request = {"stamps": stamps, "listed": listed, "known": known_ns, "read": read}
+        return {"ask": "confirm", **request}
+
+    def forget(self, answer: Head, points: Collection[str]) -> set[str]:
+        """Forget what was not confirmed; return the paths to withdraw."""
+        tops, renewed = (
+            set(map(string, sequence(answer[n]))) for n in ("changed", "renewed")
+        )
+        if renewed:
+            tops.update(
+                p for p, row in self.seen.items() if not row and _parent(p) in renewed
+            )
+        for folder in renewed.union(map(_parent, tops)):
+            self.folders.pop(folder, None)
+        moved = set(points).symmetric_difference(self.points)
+        tops.update(path for path in moved if not self.seen.get(path))
+        self.points, is_gone = points, partial(is_at_or_below, tops=tops)
+        self._invented = {p for p in self._invented if not is_gone(p)}
+        names = self.seen, self.listed, self.folders, self._successors
+        for table in (
+            *names,
+            self.read_files,
+            self.touched,
+            self._pinned,
+            self._served,
+        ):
+            for path in list(filter(is_gone, table)) if tops else ():
+                del table[path]
+        self._inherited.intersection_update(self.folders)
+        self._used_files.intersection_update(self.touched)
+        self._opened.clear()
+        self._held.clear()  # It has the verdicts for the earlier job.
+        return tops
 
     # --- bytes ------------------------------------------------------------------------
 
@@ -334,7 +392,7 @@ class Mirror:
                 if len(data) == end - offset:
                     return data
         row = self._successors.get(path, row)
-        if self.supply.is_local or path in self.inputs:
+        if self._needs_verdict(path, row):
             self._ask_first(path, row)
         data = (
             self._read_directly(path, row, offset, end) if self.supply.is_local else b""
@@ -419,16 +477,28 @@ class Mirror:
         """Tell the caller which files were read from the cache, for --resume."""
         self._opened.clear()
         rows, self._unreported = list(self._unreported.items()), {}
+        if not self.supply.has_label:
+            return
         for start in range(0, len(rows), REPORTED_MAX):
             read = dict(rows[start : start + REPORTED_MAX])
             self._reported.update(read)
-            request = {"ask": "check", "looked_up": [], "listed": [], "read": read}
+            request = {"ask": "note", "read": read}
             self.supply.ask(request, lambda head, body: None)
+
+    def _needs_verdict(self, path: str, row: FileRow) -> bool:
+        """A cache or the disk may have a version that is newer than the add."""
+        supply = self.supply
+        if path in self.inputs or (supply.is_local and supply.has_label):
+            return True
+        return 0 < supply.since_ns < row.changed_ns and supply.scope.is_data(path)
 
     def _ask_first(self, path: str, row: FileRow) -> None:
         if path not in self.read_files:  # The caller decides, and takes a note.
             name = entries.version_key(path, row)
             if name in self._denied:
+                trace = self.supply.trace  # What that has was judged for this job.
+                if self._denied[name].why == AWAY and trace and trace.has(name + ".0"):
+                    return
                 raise self._denied[name]
             if name not in self._held:
                 if name not in self._asked:
@@ -636,3 +706,7 @@ class Mirror:
                 self._cache.store(f"{key}.{number}", stored)
         while len(self._held) > HELD_CHUNKS:
             self._held.popitem(last=False)
+
+
+def _parent(path: str) -> str:
+    return path.rpartition("/")[0] or "/"

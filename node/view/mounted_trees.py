@@ -20,8 +20,9 @@ import os
 import signal
 from contextlib import suppress
 from time import monotonic
-from typing import Callable
+from typing import Callable, Collection, Iterable
 
+from leoronic.inputs.credentials import is_at_or_below
 from node.view import entering, fuse, places, privileged
 from node.view.entries import (
     CHANGED,
@@ -102,7 +103,7 @@ class MountedTrees:
         self._owner = os.geteuid(), os.getegid()
         self._tops: dict[str, int] = {}  # by name
         self._inodes: dict[int, Inode] = {}
-        self._numbers: dict[tuple[Mirror, str], int] = {}
+        self._numbers: dict[Mirror, dict[str, int]] = {}  # and by path
         self._count = fuse.ROOT_NODE
         self._inode_numbers: dict[Mirror, InodeNumbers] = {}
         self._waiting: dict[int, KernelRequest] = {}  # by its number
@@ -128,18 +129,33 @@ class MountedTrees:
     def drop(self, mirror: Mirror) -> None:
         """Forget a tree that no task uses."""
         self._inode_numbers.pop(mirror, None)
-        for key in [key for key in self._numbers if key[0] is mirror]:
-            number = self._numbers.pop(key)
+        self._remove(self._numbers.pop(mirror, {}).values())
+
+    def withdraw(self, mirror: Mirror, tops: Collection[str]) -> None:
+        """Have the kernel forget some paths, and all below them. Raises OSError.
+
+        It locks their folders for that, so no task may be using the tree.
+        """
+        numbers = self._numbers[mirror]
+        gone = [path for path in numbers if tops and is_at_or_below(path, tops)]
+        self._remove(map(numbers.pop, gone))
+        for parent, name in map(os.path.split, tops):
+            if parent in numbers:
+                with suppress(FileNotFoundError):  # It has done so already.
+                    os.write(self.fd, fuse.withdrawn(numbers[parent], name))
+
+    def _remove(self, numbers: Iterable[int]) -> None:
+        for number in numbers:
             del self._inodes[number]
             self._opened.discard(number)
             self._tops.pop(str(number), None)
 
     def _number(self, inode: Inode) -> int:
-        key = inode.tree.mirror, inode.path
-        if key not in self._numbers:
-            self._numbers[key] = self._count = self._count + 1
+        numbers = self._numbers.setdefault(inode.tree.mirror, {})
+        if inode.path not in numbers:
+            numbers[inode.path] = self._count = self._count + 1
             self._inodes[self._count] = inode
-        return self._numbers[key]
+        return numbers[inode.path]
 
     # --- requests ---------------------------------------------------------------------
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from typing import Iterable, Iterator
 
+from node.workspace.cache_names import OF_TOOLS
+
 # Always the node's, as far as it has them.
 NODES_FOLDERS = ("/dev", "/proc", "/sys", "/run", "/tmp", "/var/tmp")
 NODES_FILES = ("/etc/resolv.conf", "/etc/hosts")
@@ -23,7 +25,7 @@ _CACHE_IN_HOME = re.compile(
     r"|viminfo|(?:python|sqlite|gnuplot|node_repl)_history|octave_hist)(?=/|\Z)"
 )
 # Python's tools write these at a project's top, which may be above the directory.
-_CACHE = re.compile(r"(?:^/var/cache|/\.(?:pytest|mypy|ruff)_cache)(?=/|\Z)")
+_CACHE = re.compile(rf"(?:^/var/cache|/{OF_TOOLS})(?=/|\Z)")
 
 _INSTALLED = re.compile(
     r"/usr/local/|(?:/usr|/opt/[^/]+|~/\.[^/]+)"

@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 
 WATCHED_RUNS, WATCH_S = 3, 0.04  # so many of a job's runs at home, after this long
 IDLE_S = 10.0  # after its last run, a view ends
+COMPILER_IDLE_S = 45.0  # ... if it has another machine's compiler; a build has pauses
 JOB_S = 600.0  # after the last start of a run, the jobs are forgotten
 JOBS_MAX = 8  # that are remembered besides those with runs
 USAGES_MAX = 32  # whose packs a server is known to have
@@ -57,6 +58,7 @@ class Tenant(Protocol):
     """A batch of runs in a view; see node/runs/view_visit.py."""
 
     caller: str  # the lasting id of its submitter
+    compiles: bool
     witness: Witness
 
     def belongs_to(self, view_key: object) -> bool:
@@ -99,6 +101,7 @@ class CallersView:
         self.jobs: dict[str, ServedJob] = {}  # by key; the most recently used last
         self.primings: dict[str, Priming] = {}  # by usage
         self.makers: dict[str, TraceMaker] = {}  # by where their jobs are shown
+        self.idle_s = IDLE_S
         self._spare: list[Admission] = []
         self._denials = 0
         self._on_end = on_end
@@ -163,7 +166,8 @@ class CallersView:
     async def _pass_on(self, head: Head) -> None:
         job = self.jobs.get(string(head["job"]).partition(" ")[0])
         request = mapping(head["request"])
-        if request["ask"] == "used":  # The next job will be told more folders.
+        # The next job will be told more folders. A series goes on with what it has.
+        if request["ask"] == "used" and not request["series"]:
             self.primings.pop(string(sequence(request["usage"])[0]), None)
         answer, body = await job.ask(request) if job else (NO_ANSWER, b"")
         self.process.send({**answer, "do": "answer", "id": head["number"]}, body)
@@ -287,6 +291,7 @@ class ViewKeeper:
             self._views[key] = CallersView(self._parts, ids, on_end)
         view = self._view_of[run] = self._views[key]
         view.attach(run, job)
+        view.idle_s = COMPILER_IDLE_S if run.compiles and way is Way.FULL else IDLE_S
         self._loop.timers.pop(view.process.close, None)
         return view.process
 
@@ -314,7 +319,7 @@ class ViewKeeper:
 
     def _end_if_idle(self, view: CallersView) -> None:
         if not (view.runs or any(maker.is_busy for maker in view.makers.values())):
-            self._loop.timers[view.process.close] = self._loop.clock() + IDLE_S
+            self._loop.timers[view.process.close] = self._loop.clock() + view.idle_s
 
     # --- packs and traces -------------------------------------------------------------
 
@@ -343,6 +348,8 @@ class ViewKeeper:
             return run.witness.parent_pid or 0
 
         await self._loop.sleep(WATCH_S)
+        while run in self._view_of and not session():  # A busy machine starts it late.
+            await self._loop.sleep(WATCH_S)
         index, usage = record.needs.file(DIRECTORY_NAME), usage_of(record)
         if index and usage and (session() or self._parts.outlook.backlog(record)):
             from node.view.packs.pack_service import HomeRun

@@ -15,8 +15,8 @@ with it, however it ends. Standard input is a socket to the node (view_process.p
     answer  from the caller, to a request that the server has sent with `ask`
 
 Each job has a mirror of its directory. The mirror of the rest of the machine, and with
-it all that the kernel has cached, serves a later job too if the caller confirms that
-nothing in it has changed.
+it all that the kernel has cached, serves a later job too, as far as the caller confirms
+it (confirming.py).
 
 There are two file systems. In that for trees with programs, the kernel reads little
 ahead, so that it asks only for pages that a pack has, and shows which ones are needed.
@@ -58,7 +58,7 @@ IDLE_JOBS_MAX = 4  # whose mirrors are kept
 SYSTEM_PATH = "/usr/bin", "/usr/sbin", "/bin", "/sbin"
 # A file is worth a copy if one run reads so much of it, or if all runs together do.
 MOSTLY, AGAIN = 0.7, 1.5
-CHECKED_MAX = 5000  # paths; a new mirror is quicker than a check of more
+CHECKED_MAX = 20_000  # paths; a new mirror is quicker than a check of more
 
 _index_at = lru_cache(maxsize=1)(read_index)  # The calls of a loop have the same one.
 
@@ -83,6 +83,7 @@ class ViewJob:
         self.coverage = Coverage(index.scope)
         self.tracing: Tracing | None = None
         self.runs = self.successes = 0
+        self.series = ""  # the usage of a call without a label
         # The bytes of inputs that were served until the last run's end; None: reported.
         self._served: dict[str, int | None] = {}
         self.is_cold = True  # The kernel has cached nothing for an earlier job.
@@ -140,7 +141,7 @@ class ViewJob:
             mirror.add_use_to(used)
         if used.files:
             request = {"ask": "used", "usage": usage, "used": used.encode()}
-            self.supply.ask(request, lambda head, body: None)
+            self.supply.ask({**request, "series": self.series}, lambda head, body: None)
 
     def use_trace(self, path: str) -> None:
         """Change to another trace. Raises OSError or ValueError."""
@@ -364,6 +365,9 @@ class ViewServer:
             else planner.directory_view(scope, is_local)
         )
         job = ViewJob(index, plan, Supply(partial(self._ask, key), scope, is_local))
+        job.series = string(head["series"])
+        job.supply.since_ns = entries.whole(head["since"])
+        job.supply.has_label = flag(head["has_label"])
         folders = {f"{top}/{p}".rstrip("/"): each for p, each in index.folders.items()}
         mirror = Mirror(job.supply, self._cache, plan.points, folders)
         copied = {f"{top}/{path}" for path in index.followed}
@@ -381,19 +385,31 @@ class ViewServer:
         earlier = self._earlier_like(job) if is_full else None
         if earlier is None or earlier.machine is None:
             self._equip(job, None, is_full)
-            return job
-        machine = earlier.machine
-        self._jobs = {k: each for k, each in self._jobs.items() if each is not earlier}
-        self._drop(earlier.mirrors[0])
-        request, expected = machine.mirror.check_request()
-
-        def on_checked(answer: Head, body: bytes) -> None:
-            if answer.get("sum") != expected:
-                self._drop(machine.mirror)
-            self._equip(job, machine if answer.get("sum") == expected else None, True)
-
-        job.supply.ask(request, on_checked)
+        else:
+            self._inherit(job, earlier, earlier.machine)
         return job
+
+    def _inherit(self, job: ViewJob, earlier: ViewJob, machine: MachineTree) -> None:
+        """Give a job the mirror of an idle one, without what has changed."""
+        self._jobs = {k: each for k, each in self._jobs.items() if each is not earlier}
+        mirror = machine.mirror
+        self._drop(*(each for each in earlier.trees if each is not mirror))
+        if job.series and job.series == earlier.series:
+            job.successes = earlier.successes
+        else:
+            mirror.add_use_to(Footprint())  # That was another job's.
+
+        def on_answer(answer: Head, body: bytes) -> None:
+            with suppress(KeyError, OSError):
+                if "/" not in sequence(answer["changed"]):
+                    self._programs.withdraw(
+                        mirror, mirror.forget(answer, job.plan.points)
+                    )
+                    return self._equip(job, machine, is_full=True)
+            self._drop(mirror)
+            self._equip(job, None, is_full=True)
+
+        job.supply.ask(mirror.hand_over(job.supply), on_answer)
 
     def _add_stand_ins(self, job: ViewJob) -> None:
         """Let a directory view notice the machine's set-id programs."""
@@ -408,27 +424,24 @@ class ViewServer:
         job.plan = job.plan._replace(steps=[*steps, *job.plan.steps])
 
     def _earlier_like(self, job: ViewJob) -> ViewJob | None:
+        scope, awaited = job.index.scope, self._programs.awaited()
         for each in reversed(list(self._jobs.values())):
-            is_alike = (each.index.scope, each.plan.points) == (
-                job.index.scope,
-                job.plan.points,
-            )
-            if (
-                is_alike
-                and each.machine
-                and not (each.runs or each.is_stale or each.tracing)
-            ):
-                mirror = each.machine.mirror
-                if len(mirror.seen) <= CHECKED_MAX and not mirror.is_fetching:
-                    return each
+            if each.machine is None or each.runs or each.is_stale or each.tracing:
+                continue
+            other, mirror = each.index.scope, each.machine.mirror
+            if job.series and job.series == each.series:  # Each call names other files.
+                is_alike = _setting_of(scope) == _setting_of(other)
+            else:
+                is_alike = (scope, job.plan.points) == (other, each.plan.points)
+            is_idle = not (mirror.is_fetching or mirror in awaited)
+            if is_alike and is_idle and len(mirror.seen) <= CHECKED_MAX:
+                return each
         return None
 
     def _equip(self, job: ViewJob, machine: MachineTree | None, is_full: bool) -> None:
         """Give a job the mirror of its machine, and let its runs begin."""
         if machine is not None:
-            machine.mirror.add_use_to(Footprint())  # That was another job's.
-            machine.mirror.supply, job.is_cold = job.supply, False
-            machine.mirror.folders.clear()  # Only what the kernel has seen was checked.
+            job.is_cold = False
         elif is_full:
             mirror = Mirror(job.supply, self._cache, job.plan.points, {})
             for path in places.NODES_FILES:
@@ -445,6 +458,11 @@ class ViewServer:
         waiting, job.waiting = job.waiting or [], None
         for answer in waiting:
             answer()
+
+
+def _setting_of(scope: Scope) -> object:
+    """Return what decides how a machine's files are shown, and which are private."""
+    return scope.home, scope.prefixes, scope.consent, scope.own, scope.caseless
 
 
 def _first_folders(scope: Scope) -> list[str]:

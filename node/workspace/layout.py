@@ -19,7 +19,7 @@ from node.contents.manifest import (
     Reach,
     parents,
 )
-from node.workspace.bytecode_names import is_cache
+from node.workspace.cache_names import is_cache
 from node.workspace.result_index import EarlierWrite, Names, ResultIndex
 
 NO_MANIFEST = Manifest(b"", {})

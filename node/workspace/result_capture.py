@@ -40,7 +40,7 @@ from node.contents.manifest import (
 )
 from node.contents.repositories import root_of
 from node.disk import discard
-from node.workspace.bytecode_names import is_cache
+from node.workspace.cache_names import is_cache
 from node.workspace.changes import Changes
 from records.compat import NamedTuple
 from records.needs import File

@@ -4,6 +4,7 @@ import pytest
 
 from tests.support import requires
 from tests.support.bare_lan import Setup, bare_lan
+from tests.support.manual_examples import GUIDE, fenced
 
 pytestmark = pytest.mark.timeout(1800)
 MAKE_SCENE = """
@@ -22,7 +23,7 @@ bpy.ops.wm.save_as_mainfile(filepath=os.path.abspath("scene.blend"))
 """
 
 
-def test_blender_renders_on_a_bare_machine_after_a_local_run():
+def test_an_animation():
     requires.programs("blender")
     with bare_lan(Setup(), rate="") as lan:
         laptop, folder = lan.first, lan.first.folder("film")
@@ -34,7 +35,7 @@ def test_blender_renders_on_a_bare_machine_after_a_local_run():
         local = laptop.check("cksum frames/*; rm -r frames", folder)
         assert len({line.split()[0] for line in local.splitlines()}) == 3
 
-        line = "leoronic_map 'blender -b scene.blend -f {}' -- 1 2 3"
-        code, _, err = laptop.sh(line, 200, cwd=folder)
+        (line,) = fenced("sh", GUIDE["An animation"])
+        code, _, err = laptop.sh("last=3; " + line, 200, cwd=folder)
         assert code == 0 and b"was moved" not in err and b"dropped" not in err, err
         assert laptop.check("cksum frames/*", folder) == local

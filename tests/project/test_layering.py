@@ -34,7 +34,7 @@ LAYERS = {
         departure job_ends""",
     "node": """advice
         __init__ disk errors futures log loop patterns program terminal text tls
-        inotify packed_json version wire
+        inotify packed_json remembered version wire
         config kept_sources
         links
         contents

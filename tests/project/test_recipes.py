@@ -62,9 +62,8 @@ def bash(node, home, folder):
 
 def test_every_recipe_has_a_test():
     names = {"test_" + title.lower().replace(" ", "_") for title in RECIPES}
-    on_a_lan = re.findall(
-        r"def (\w+)", (CHECKOUT / "tests/lab/test_guide.py").read_text()
-    )
+    files = (CHECKOUT / f"tests/lab/test_{name}.py" for name in ("guide", "blender"))
+    on_a_lan = [n for file in files for n in re.findall(r"def (\w+)", file.read_text())]
     assert names and names <= {*globals(), *on_a_lan}
 
 
@@ -192,3 +191,13 @@ def test_a_notification(bash, folder):
         bash(recipe("A notification"), WEBHOOK=f"http://127.0.0.1:{server.server_port}")
         server.handle_request()
     assert posted == [b"check: 2 good, 1 bad"]
+
+
+def test_a_build(bash, folder):
+    requires.programs("make", "gcc")
+    (folder / "Makefile").write_text("hello: hello.o\n")
+    (folder / "hello.c").write_text("int main() { return 0; }\n")
+    source = fenced("sh", GUIDE["Setting up"])[0].splitlines()[0]
+    (folder / "typed").write_text(f"{source}\n{recipe('A build')}")
+    printed = bash("bash --norc -i typed 2>&1; ./hello; make -q")
+    assert printed.count("leoronic run gcc") == 2 and "leoronic:" not in printed

@@ -208,8 +208,14 @@ class UserMachine(netlab.Machine):
 
     def sent_bytes(self):
         """Return how many bytes its network card has sent."""
+        return self._counted_bytes("tx")
+
+    def received_bytes(self):
+        return self._counted_bytes("rx")
+
+    def _counted_bytes(self, direction):
         (card,) = json.loads(self.ip("-s", "-j", "link", "show", "eth0"))
-        return card["stats64"]["tx"]["bytes"]
+        return card["stats64"][direction]["bytes"]
 
 
 class UserGhost(UserMachine, netlab.Ghost):
@@ -252,6 +258,14 @@ class BareLan(netlab.Lan):
         """Give a machine 30 Mbit/s, and 8 ms each way."""
         self.slow_down(machine, "30mbit")
         self.delay(machine, 8)
+
+    def keep_workers_apart(self):
+        """Have each worker's firewall drop all that another worker sends."""
+        for machine in self.workers:
+            others = ", ".join(w.address for w in self.workers if w is not machine)
+            chain = f"type filter hook input priority 0; ip saddr {{ {others} }} drop;"
+            table = f"table ip apart {{ chain input {{ {chain} }}; }}"
+            netlab.run("ip", "netns", "exec", machine.space, "nft", table)
 
     def drain_callers(self):
         """Drain the calling machines, and wait until all comrades know it."""

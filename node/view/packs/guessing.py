@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import time
 from contextlib import suppress
 from itertools import islice
@@ -22,6 +23,8 @@ COMMON_FILES = (
     "/etc/passwd",
     "/etc/locale.alias",
 )
+HEADERS_BYTES_MAX = 12 << 20
+_COMPILER = re.compile(r"/cc1(?:plus)?$|/clang[-\d]*$")
 ALL = -1  # as a mask
 
 
@@ -30,10 +33,17 @@ def complete(
 ) -> Footprint:
     """Return a footprint with guesses about the files that are not known."""
     guess = _Guess(known, environ)
-    for name in ("bash", *programs):
+    # Each source uses other parts of a compiler, and its assembler ends between looks.
+    compilers = list(filter(_COMPILER.search, known.files))
+    for name in ("bash", *programs, *["as"] * bool(compilers)):
         guess.add_binary(probing.find_program(name, environ), CENTRAL_BYTES)
     guess.add_libraries()
-    for path in (*COMMON_FILES, *_modules_beside(known.files)):
+    for path in (
+        *COMMON_FILES,
+        *_modules_beside(known.files),
+        *compilers,
+        *_headers(compilers),
+    ):
         guess.add(path, ALL)
     return guess.footprint
 
@@ -86,11 +96,31 @@ def _modules_beside(libraries: Iterable[str]) -> Iterator[str]:
     """
     parts = (path.partition("-packages/") for path in libraries)
     tops = {above + mark + rest.split("/")[0] for above, mark, rest in parts if mark}
+    return (path for path, _ in _lately_read(tops, ".pyc"))
+
+
+def _headers(compilers: Iterable[str]) -> Iterator[str]:
+    """Yield the headers that some C compilers have probably read last."""
+    tops = {os.path.dirname(p) + "/include" for p in compilers}
+    found = _lately_read({*tops, "/usr/include"}, "") if tops else ()
+    room = HEADERS_BYTES_MAX
+    for path, status in sorted(found, key=lambda each: -each[1].st_atime):
+        room -= status.st_size
+        if room >= 0:
+            yield path
+
+
+def _lately_read(
+    tops: Iterable[str], ending: str
+) -> Iterator[tuple[str, os.stat_result]]:
     since = time.time() - USED_S
-    for top in sorted(tops):
-        for folder, _, names in islice(os.walk(top), FOLDERS_MAX):
-            for path in (f"{folder}/{n}" for n in names if n.endswith(".pyc")):
-                with suppress(OSError):
-                    status = os.stat(path)
-                    if status.st_atime > max(status.st_ctime, since):
-                        yield path
+    for folders in ([top] for top in sorted(tops)):
+        for folder in islice(folders, FOLDERS_MAX):  # It grows, nearest the top first.
+            with suppress(OSError), os.scandir(folder) as listing:
+                for each in listing:
+                    if each.is_dir(follow_symlinks=False):
+                        folders.append(each.path)
+                    elif each.name.endswith(ending):
+                        status = each.stat(follow_symlinks=False)
+                        if status.st_atime > max(status.st_ctime, since):
+                            yield each.path, status

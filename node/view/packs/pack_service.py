@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from typing import Awaitable, Callable, Sequence
+from weakref import WeakValueDictionary
 
 from node.futures import LoopFuture, spawn
 from node.loop import Loop
@@ -31,8 +32,10 @@ from records.record import SMALL_BYTES, Content, Record
 JOBS_MAX = 4  # whose packs are announced
 SETTLE_S = 1.0  # after the last report or run, the packs for the next job are made
 SAMPLED_RUNS = 2  # of one usage
+SAMPLED_CALLS = 6  # of a series, whose first ones often only try the compiler
 # Programs load most of their parts at once, so the looks become rarer.
 LOOK_S, LOOK_GROWTH, LOOKING_S = 0.04, 0.15, 60.0
+JOINING_S = 20.0  # for which the plan for a series serves further workers
 LOADED_S = 1.0  # a run of this age has shown enough for a pack
 SHARED_S = 3.0  # a job with less work left for each core here gets no new pack
 _KEY = matching("[0-9a-f]{1,64}")
@@ -54,14 +57,16 @@ class PackService:
     def __init__(self, loop: Loop, library: PackLibrary, outlook: JobOutlook) -> None:
         self._loop, self._library, self._outlook = loop, library, outlook
         self._plans: dict[tuple[str, FileSource, str], LoopFuture[PackPlan]] = {}
+        self._latest: tuple[object, float, LoopFuture[PackPlan]] | None = None
         self._recipients: dict[str, str] = {}  # the latest of each pack
         self._announced: dict[str, Sequence[Content]] = {}  # by label
         self._outdated: dict[str, tuple[Usage, FileSource]] = {}  # by key
         self._samples: dict[str, int] = {}  # how many, by key
+        self._samplers: WeakValueDictionary[str, Sampler] = WeakValueDictionary()
 
     def forget(self) -> None:
         """Free what only a job that is starting needs."""
-        self._plans.clear()
+        self._plans, self._latest = {}, None
         self._recipients.clear()
 
     async def answer(self, source: FileSource, request: Head, node: str) -> bytes:
@@ -77,9 +82,13 @@ class PackService:
         if request["ask"] == "used":
             footprint = await self._loop.in_thread(parse_footprint, request["used"])
             if await self._learn(usage, footprint):
+                self._latest = None
                 self._make_later(usage, source)
             return join_message({})
-        plan = await self._plan(usage, source, string(request["job"]))
+        job = string(request["job"])
+        plan = await (
+            self._plan(usage, source, job) if job else self._plan_series(usage, source)
+        )
         held = sequence(request["held"])
         tables = {p: b"" if p.digest in held else t for p, t in plan.tables.items()}
         packs = [(*pack, len(table)) for pack, table in tables.items()]
@@ -118,16 +127,30 @@ class PackService:
 
     async def _plan(self, usage: Usage, source: FileSource, job: str) -> PackPlan:
         key = usage.key, source, job
-        if key not in self._plans or not job:
+        if key not in self._plans:
             self._plans = dict(list(self._plans.items())[-JOBS_MAX:])
             self._plans[key] = self._loop.in_thread(self._library.plan, usage, source)
         plan = await self._plans[key]
         # A later pack would make the workers that have taught it seem cold.
-        if job and job not in self._announced:
+        if job not in self._announced:
             packs = [pack for pack in plan.tables if pack.size > SMALL_BYTES]
             self._announced = dict([*self._announced.items(), (job, packs)][-JOBS_MAX:])
             self._outlook.announce_packs(self._announced)
         return plan
+
+    def _plan_series(self, usage: Usage, source: FileSource) -> LoopFuture[PackPlan]:
+        """Workers that join a series together share one plan."""
+        key, sampler = (usage.key, source.scope.consent), self._samplers.get(usage.key)
+
+        def plan() -> PackPlan:
+            if sampler is not None:
+                self._library.learn(usage.key, sampler.footprint())
+            return self._library.plan(usage, source)
+
+        now, latest = self._loop.clock(), self._latest
+        if latest is None or latest[0] != key or now > latest[1]:
+            latest = self._latest = key, now + JOINING_S, self._loop.in_thread(plan)
+        return latest[2]
 
     async def watch(self, run: HomeRun) -> None:
         """Learn from one of a job's first runs, and announce the job's packs."""
@@ -138,13 +161,14 @@ class PackService:
         loop, key, sampler = self._loop, run.usage.key, None
         began, samples = loop.clock() - LOOK_S, self._samples.get(key, 0)
         self._samples = dict([*self._samples.items(), (key, samples + 1)][-USAGES_MAX:])
-        if samples >= SAMPLED_RUNS and not self._backlog(run):
+        most = SAMPLED_RUNS if run.record.label else SAMPLED_CALLS
+        if samples >= most and not self._backlog(run):
             return
         known, packs = await loop.in_thread(self._library.recall, key)
         if packs and self._backlog(run):
             await self._plan(run.usage, await run.source(), run.record.label)
-        if samples < SAMPLED_RUNS and not known.is_exact:
-            sampler = Sampler(run.scope)
+        if samples < most and not known.is_exact:
+            sampler = self._samplers[key] = Sampler(run.scope)
         is_wanted = self._outlook.has_strangers(run.record)
         is_over = False
         while not is_over and (sampler or self._backlog(run)):

@@ -68,7 +68,7 @@ class Sampler:
     def footprint(self) -> Footprint:
         """Return all that it has seen of programs."""
         footprint = Footprint()
-        for name, mask in self._masks.items():
+        for name, mask in self._masks.copy().items():  # A look may be under way.
             path = os.fsdecode(name)
             with suppress(OSError):
                 if self._scope is None or is_installed(path, self._scope):

@@ -17,7 +17,7 @@ import stat
 from typing import NamedTuple, Sequence
 
 from node.view.places import SCRATCH, descent, is_hidden_in, is_nodes
-from node.workspace.bytecode_names import is_cache
+from node.workspace.cache_names import is_bytecode
 
 LINK_HOPS_MAX = 40  # as in Linux
 SYSTEM = "/usr/", "/lib/", "/lib64/", "/bin/", "/sbin/", "/etc/", "/proc/", "/sys/"
@@ -125,8 +125,8 @@ class PathRules:
         if (path + "/").startswith(self._own):
             return not (path + "/").startswith(self._plan.state + "/")
         # Python replaces its compiled code in one step, and does without it.
-        is_bytecode = is_cache(path) or path.endswith("/__pycache__")
-        return not path or is_bytecode or path in self.private
+        is_compiled = is_bytecode(path) or path.endswith("/__pycache__")
+        return not path or is_compiled or path in self.private
 
     # --- seeing -----------------------------------------------------------------------
 

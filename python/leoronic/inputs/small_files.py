@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from collections import deque
 from contextlib import suppress
-from typing import Container, Iterator
+from typing import Container, Iterable, Iterator
 
 from .credentials import NAMES
 from .decoding import TextError, decode, split_lines
@@ -20,6 +20,7 @@ from .privacy import READ_BY_OTHERS, PrivacyFilter
 from .tree import Location, Outside, Tree, join
 
 SMALL_FILE_BYTES_MAX, SMALL_BYTES_MAX, SMALL_FILES_MAX = 1 << 20, 20 << 20, 1000
+SPARE_FILES = 100  # that are found besides, in case some are withheld
 SMALL_LOOKS_MAX = 20_000  # entries examined in search of small files
 # The search would reach only an arbitrary part of such a folder, so it ends sooner.
 HUGE_NAMES, HUGE_LOOK_COST = 50_000, 20
@@ -70,7 +71,7 @@ def _candidates(
     directories = deque([""])
     while directories:
         directory = directories.popleft()
-        for name in choice.list_directory(tree, directory, is_named=False):
+        for name in _names_to_try(tree, choice, directory, budget):
             path = join(directory, name)
             if privacy and name in NAMES:
                 privacy.credentials.note_links([tree.full(path)])
@@ -89,10 +90,25 @@ def _candidates(
                 names = {path, location.path}  # A link would bring its target.
                 is_ignored = any(rules.matches(n, location.is_directory) for n in names)
                 if not is_ignored and _is_candidate(tree, choice, location, path):
+                    budget.count(location, choice)
                     yield path, location
                     # A link's target is visited by its own name.
                     if location.is_directory and location.path == path:
                         directories.append(path)
+
+
+def _names_to_try(
+    tree: Tree, choice: FileChoice, directory: str, budget: _Budget
+) -> Iterable[str]:
+    """Once there are enough files, only folders and links still matter."""
+    if budget.has_enough:
+        with suppress(OSError), os.scandir(tree.full(directory)) as listing:
+            files = {e.name for e in listing if e.is_file(follow_symlinks=False)}
+            if not choice.paths.keys() >= {join(directory, name) for name in files}:
+                choice.omit(directory, Reason.MANY_FILES, is_named=False)
+            budget.pass_over(len(files))
+            return tree.names_in(directory, files)
+    return choice.list_directory(tree, directory, is_named=False)
 
 
 def _is_candidate(
@@ -149,7 +165,20 @@ class _Budget:
 
     def __init__(self) -> None:
         self._bytes, self._files = SMALL_BYTES_MAX, SMALL_FILES_MAX
-        self._looks = SMALL_LOOKS_MAX
+        self._looks, self._suitable = SMALL_LOOKS_MAX, 0
+
+    @property
+    def has_enough(self) -> bool:
+        return self._suitable >= SMALL_FILES_MAX + SPARE_FILES
+
+    def count(self, candidate: Location, choice: FileChoice) -> None:
+        status = candidate.status
+        if status and candidate.is_file and candidate.path not in choice.paths:
+            is_small = status.st_size <= SMALL_BYTES_MAX // SMALL_FILES_MAX
+            self._suitable += is_small and bool(status.st_mode & READ_BY_OTHERS)
+
+    def pass_over(self, count: int) -> None:
+        self._looks -= count
 
     @property
     def is_spent(self) -> bool:

@@ -266,15 +266,15 @@ class Tree:
         above = (real_path(self.full(each)) for each in directories_above(path))
         return any((parent + "/").startswith(target) for parent in above)
 
-    def names_in(self, directory: str) -> Iterator[str]:
+    def names_in(self, directory: str, skipped: Container[str] = ()) -> Iterator[str]:
         """Return the sorted names in a directory, without Leoronic's own files.
 
         Raises OSError.
         """
-        names = self._listing(directory)
+        names = (name for name in self._listing(directory) if name not in skipped)
         full = self.full(directory).rstrip("/")
         if self._is_protected(full):  # It was asked for by name.
-            return iter(names)
+            return names
         return (name for name in names if not self._is_protected(f"{full}/{name}"))
 
     def count_in(self, directory: str) -> int:

@@ -1,0 +1,45 @@
+"""Which lines only compile, and what of their sources counts."""
+
+import pytest
+
+from commands.bash import compilers
+from commands.software.code_variables import paths_in
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "gcc -c a.c",
+        "cd src && /usr/bin/c++ -c a.cc 2>log",
+        "nice -n5 ccache clang++-14 a.cc",
+        "arm-none-eabi-gcc -c a.c; x86_64-linux-gnu-g++-12 a.o",
+    ],
+)
+def test_these_only_compile(line):
+    assert compilers.programs_if_compiling(line) and compilers.ignores_input(line)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("gcc a.c && ./a.out", "gcc $(./flags) a.c", "./gcc a.c", "$CC a.c", "make"),
+        *("sudo gcc a.c", "xargs gcc", "llama-cpp -m x", "/home/ann/bench-gcc", ""),
+    ],
+)
+def test_these_may_run_other_code(line):
+    assert not compilers.programs_if_compiling(line)
+
+
+@pytest.mark.parametrize("line", ["gcc -xc -", "cpp /dev/stdin", "gcc -xc '-' -o a"])
+def test_a_compiler_may_read_its_input(line):
+    assert not compilers.ignores_input(line)
+
+
+def test_only_includes_count():
+    source = '# include <../x.h>\r\nchar *p = "/usr/bin/passwd"; // ~/notes\n'
+    assert compilers.includes_in(source) == '#include "../x.h"\n'
+
+
+@pytest.mark.parametrize("code", ["int a; /* like\n %s */", "f(); // %s", "f  # %s"])
+def test_a_comment_calls_no_program(code):
+    assert paths_in(code % "/usr/bin/passwd" + "\n/usr/bin/id") == ["/usr/bin/id"]
