@@ -28,6 +28,8 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 from tests.bench import (
+    builds,
+    classroom,
     growth,
     laptop,
     laptop_pools,
@@ -549,6 +551,8 @@ def main():
         "growth",
         "library",
         "last_task",
+        "builds",
+        "classroom",
     ]
     choices = [[], *BENCHES, *work.WORKS, *long_ones]
     parser.add_argument("names", nargs="*", choices=choices, default=[])
@@ -577,7 +581,7 @@ def main():
     if "views" in names:
         print()
         views.measure(options.rounds)
-    for module in laptop, laptop_pools, growth, library, last_task:
+    for module in laptop, laptop_pools, growth, library, last_task, builds, classroom:
         if module.__name__.rpartition(".")[2] in names:
             print()
             module.measure()

@@ -20,10 +20,19 @@ class Quota:
 
     def __init__(self, name, share):
         self._path = TOP / name if IS_UNIFIED else TOP / "cpu" / name
-        self._path.mkdir()
+        self._account = self._path if IS_UNIFIED else TOP / "cpuacct" / name
+        self._groups = {self._path.resolve(), self._account.resolve()}
+        enter, self.prefix = 'echo $$ >"$0/cgroup.procs" && exec "$@"', []
+        for group in self._groups:
+            group.mkdir()
+            self.prefix += ["sh", "-c", enter, str(group)]
         self.set(share)
-        enter = 'echo $$ >"$0/cgroup.procs" && exec "$@"'
-        self.prefix = ["sh", "-c", enter, str(self._path)]
+
+    def used_s(self):
+        """Return the processor time of all its processes so far."""
+        if IS_UNIFIED:
+            return int((self._account / "cpu.stat").read_text().split()[1]) / 1e6
+        return int((self._account / "cpuacct.usage").read_text()) / 1e9
 
     def set(self, share, period_s=PERIOD_S):
         quota_us, period_us = round(share * period_s * 1e6), round(period_s * 1e6)
@@ -34,4 +43,5 @@ class Quota:
             (self._path / "cpu.cfs_quota_us").write_text(str(quota_us))
 
     def remove(self):
-        self._path.rmdir()
+        for group in self._groups:
+            group.rmdir()
