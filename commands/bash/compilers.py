@@ -44,7 +44,7 @@ def programs_if_compiling(command: str) -> list[str]:
         is_plain = all(map(_PLAIN_WRAPPER.fullmatch, wrappers))
         if not (is_plain and _COMPILER.fullmatch(called[0])):
             return []
-        programs += *wrappers, called[0]
+        programs += [*wrappers, called[0]]
     return programs if line.is_complete and not line.functions else []
 
 
