@@ -77,12 +77,12 @@ def test_a_result_beyond_the_bound_is_moved_unless_a_new_file_would_differ(
     os.chown(folder, caller.uid, group)
     folder.chmod(0o2755)
     line = f"head -c 2000000 /dev/urandom >r; chmod 640 r; {gate.line}"
-    caller.check(f"leoronic_add '{line}'", folder)
+    caller.check(f"leoronic_add --name moved '{line}'", folder)
     gate.await_start()
     (written,) = caller.node.directory.glob(".*/upper/r")
     inode = written.stat().st_ino
     gate.open()
-    caller.check("leoronic_wait")
+    caller.check("leoronic_wait moved")
     status = (folder / "r").stat()
     assert (status.st_nlink, status.st_gid, status.st_mode) == (1, group, 0o100640)
     assert (status.st_ino == inode) != has_own_group
