@@ -8,6 +8,7 @@ Pure (D6); base.py explains how a role drives it.
     disk        what the disk lacks                            persistence.py
     scheduler   which task goes where                          scheduler.py
     dead ends   which tasks wait in vain                       deadends.py
+    halted      which tasks a failure cancels                  halting.py
     races       which running tasks get a second copy          racing.py
     executor    what this process offers, and what it runs     worker.py
     stock       the contents in this node's store              stock.py
@@ -45,6 +46,7 @@ from cluster.replication.replication import Need
 from cluster.scheduling.backlog import Matcher
 from cluster.scheduling.deadends import DeadEnds
 from cluster.scheduling.end_times import REVIEW_S
+from cluster.scheduling.halting import HaltedJobs
 from cluster.scheduling.placement import Placement
 from cluster.scheduling.racing import Races
 from cluster.scheduling.scheduler import Scheduler
@@ -90,6 +92,7 @@ class Core(Node):
         self._clairvoyance = Clairvoyance(self, self.members, self.scheduler)
         self.ghosts = self._clairvoyance.ghosts
         self._dead_ends = DeadEnds(self.scheduler, self.members, self)
+        self._halted = HaltedJobs(queue)
         self.adder = Adder(queue, self.disk, me.writer, me.name, self)
         self._releases = Releases(self.pausing, self.scheduler, self)
         self._races = Races(self.scheduler, self.placement.transfers, self)
@@ -234,6 +237,9 @@ class Core(Node):
         members = self.members
         if self.scheduler.unfinished:
             self._dead_ends.close()
+        if self._halted.cancel_some():
+            self.turn_by(self.now)
+            return
         self.scheduler.traces.record_made(self.queue, self.scheduler.is_available)
         self.scheduler.decide(self.now, members.is_gone, members.facts["ballot"])
         self.placement.plan(members.version)
@@ -290,6 +296,7 @@ class Core(Node):
         self.readers.on_change(record)
         self.unbounded.on_change(record, new)
         self._races.on_change(record, new)
+        self._halted.on_change(record, new)
         source = self.replicas.source
         for run_key, run in record.runs.items():
             _, term, leader, _ = run_order(run_key)

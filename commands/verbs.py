@@ -62,7 +62,6 @@ class VerbEntry(NamedTuple):
     # A ghost passes all other calls to its comrade, and does not load their modules.
     local: Callable[[Sequence[str]], bool] | None = None
     is_program: bool = False  # The launcher starts it; the control port lacks it.
-    synonyms: str = ""  # what users of other tools type, for "did you mean"
     tab_states: tuple[State, ...] = tuple(State)  # of the tasks that Tab offers
     # A node imports it at its first call, since most machines never get one. That needs
     # a thread, so it is not for a verb that must work during a fork bomb.
@@ -94,19 +93,12 @@ _ENTRIES = (
         stdout=Stdout.REPORT,
         alias="status",
     ),
-    VerbEntry(
-        "get_queue",
-        "commands.tasks.get_queue",
-        WATCHING,
-        synonyms="ls list ps queue squeue",
-        stdout=Stdout.REPORT,
-    ),
+    VerbEntry("get_queue", "commands.tasks.get_queue", WATCHING, stdout=Stdout.REPORT),
     VerbEntry("wait", "commands.tasks.wait", WATCHING, tab_states=UNFINISHED),
     VerbEntry(
         "get_output",
         "commands.tasks.get_output",
         WATCHING,
-        synonyms="cat log output",
         alias="logs",
         tab_states=(State.RUNNING, *FINISHED),
     ),
@@ -117,7 +109,6 @@ _ENTRIES = (
         "del_task",
         "commands.tasks.del_task",
         REMOVING,
-        synonyms="del delete kill rm scancel",
         alias="cancel",
         tab_states=UNFINISHED,
     ),
@@ -163,16 +154,8 @@ _ENTRIES = (
     VerbEntry("get_tags", "commands.machines.tags", MACHINES, local=_always),
     VerbEntry("stop", "commands.machines.stop", MACHINES, local=_without_argument),
     VerbEntry("join", "commands.programs.join", MACHINES, is_program=True),
-    VerbEntry(
-        "leave", "commands.programs.leave", MACHINES, is_program=True, synonyms="remove"
-    ),
-    VerbEntry(
-        "boot_image",
-        "commands.boot.boot_image",
-        MACHINES,
-        is_program=True,
-        synonyms="usb stick",
-    ),
+    VerbEntry("leave", "commands.programs.leave", MACHINES, is_program=True),
+    VerbEntry("boot_image", "commands.boot.boot_image", MACHINES, is_program=True),
     VerbEntry("update", "commands.programs.update", MACHINES, is_program=True),
     VerbEntry("borrow", "commands.borrow.borrow", MACHINES, is_program=True),
     VerbEntry("new_cookie", "commands.machines.new_cookie", MACHINES, is_late=True),

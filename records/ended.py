@@ -21,6 +21,7 @@ OUT_OF_MEMORY = "out of memory"
 TOO_OLD = "its processor is too old for "  # is followed by a program
 TIMED_OUT = "time-out"  # is followed by the limit
 NO_MACHINE = "no machine can run it; "  # begins the cause of a task that is given up
+HALTED = "cancelled by --halt"  # `given_up` of a task that is also deleted
 HOME_IS_GONE = "the directory has been moved or removed"  # ends a delivery's error
 
 

@@ -142,6 +142,7 @@ class Needs(NamedTuple):
     resources: tuple[tuple[str, int], ...] = ()  # counted ones, sorted by name
     start: StartTime | None = None
     data: LargeData = LargeData()
+    halt: int = 0  # with --halt: a number that grows from call to call; see halting.py
 
     @property
     def has_workspace(self) -> bool:
@@ -194,11 +195,15 @@ class Needs(NamedTuple):
         return self.storage + sum(sizes) + self.data.unlisted_bytes
 
     def disk_on(self, lasting_id: str, has_view: bool) -> int:
-        """Return `disk` without the inputs that need no room in a view on a node."""
+        """Return `disk` without the inputs that need no room on a node."""
         data = self.data
-        if not (has_view and any(data)):
+        if not any(data):
             return self.disk
-        if data.is_large and self.submitter and self.submitter.node == lasting_id:
+        is_at_home = self.submitter and self.submitter.node == lasting_id
+        if not has_view:
+            piece = self.piece
+            return self.disk - (piece.size if piece and is_at_home else 0)
+        if data.is_large and is_at_home:
             layers = self.workspace.layers if self.workspace else ()
             copied = {layer.manifest for layer in layers}
             return self.storage + sum(
@@ -212,6 +217,13 @@ class Needs(NamedTuple):
         """Whether the caller has to leave some of its inputs alone."""
         digests = (file.digest for file in self.files)
         return bool(self.data.unlisted_bytes) or any(map(is_in_place, digests))
+
+    @property
+    def piece(self) -> File | None:
+        """Its standard input, if that is a piece of the file with that name."""
+        digest = self.workspace.stdin if self.workspace else ""
+        files = self.files if is_in_place(digest) else ()
+        return next((file for file in files if file.digest == digest), None)
 
     def file(self, name: str) -> File | None:
         """Return the file with this name, if it has one."""
@@ -392,6 +404,7 @@ NEEDS: dict[str, tuple[str, Parser[object]]] = {  # field of Needs -> JSON name,
     "resources": ("units", many(parse_resource, RESOURCES_MAX)),
     "start": ("start", _start_time),
     "data": ("data", _large_data),
+    "halt": ("halt", NUMBER),
 }
 _NEEDS_IN_ORDER = dict(NEEDS[field] for field in Needs._fields)
 SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submitter

@@ -90,6 +90,15 @@ class TaskFiles:
         return self._slots
 
     def _open_way(self, runs: Sequence[Granted], witness: Witness) -> RunWay:
+        way, record = self._way_for(runs, witness), runs[0].record
+        piece = record.needs.piece
+        if piece is None:
+            return way
+        from node.runs.piped_input import PipedInput
+
+        return PipedInput(way, self.runs, record, piece, witness)
+
+    def _way_for(self, runs: Sequence[Granted], witness: Witness) -> RunWay:
         key, record = runs[0]
         if not record.needs.has_workspace:
             return SharedWay(self.runs, runs[0])

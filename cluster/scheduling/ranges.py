@@ -44,7 +44,7 @@ def may_join(record: Record) -> bool:
     if not (record.label and submitter and submitter.may_repeat):
         return False
     is_special = needs.race or needs.resources or needs.at_most or submitter.is_pool
-    if is_special or not needs.has_workspace:
+    if is_special or needs.halt or not needs.has_workspace:
         return False
     is_untried = len(record.runs) < RETURNS_MAX and all(
         run.is_unstarted for run in record.runs.values()

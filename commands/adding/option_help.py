@@ -9,13 +9,16 @@ from leoronic.task_options import SEVEN_FIELDS, options_of
 
 MARKER = re.compile(r"^( *)OPTIONS$", re.MULTILINE)
 
+# These are listed for every verb that takes them, to save a second look-up.
+MOST_NEEDED = "-c -m --at-most --on --name --timeout --retries --dry-run".split()
+
 Function = TypeVar("Function")
 
 
 def lists_options(verb: str, besides: str = "") -> Callable[[Function], Function]:
     """Replace the line OPTIONS of a docstring by a list of the verb's options.
 
-    Those of the verb `besides` are left out, because the docstring refers to them.
+    Most of those of the verb `besides` are left out, as the docstring refers to them.
     """
 
     def fill(function: Function) -> Function:
@@ -29,7 +32,11 @@ def lists_options(verb: str, besides: str = "") -> Callable[[Function], Function
 
 
 def _lines(verb: str, besides: str) -> Iterator[str]:
-    options = [o for o in options_of(verb) if o.help and besides not in o.takers]
+    options = [
+        o
+        for o in options_of(verb)
+        if o.help and (besides not in o.takers or o.spelling in MOST_NEEDED)
+    ]
     has_fields = verb in SEVEN_FIELDS
     width = max(len(option.term) for option in options) + (3 if has_fields else 2)
     for option in options:

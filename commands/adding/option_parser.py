@@ -46,6 +46,14 @@ def split(verb: str, words: Sequence[str]) -> tuple[Given, list[str]]:
     return given, [*rest, *words[OPTION_WORDS_MAX:]]
 
 
+def meaning_of(verb: str, spelling: str) -> TaskOption | None:
+    """Return the option that a verb takes a spelling or an abbreviation for."""
+    try:
+        return split(verb, [spelling, ""])[0][0][0]
+    except (GetoptError, IndexError):
+        return None
+
+
 @lru_cache(maxsize=None)
 def _grammar(verb: str) -> _Grammar:
     meanings = {

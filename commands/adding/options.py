@@ -9,12 +9,15 @@ from __future__ import annotations
 import os
 import re
 from getopt import GetoptError
+from typing import cast
 
-from commands.adding import enqueue, fields, option_parser
+from cluster.scheduling.halting import mark_for_call
+from commands.adding import enqueue, fields, named_machines, option_parser
+from commands.adding.foreign_options import advice_on_options
 from commands.following import lookup
 from commands.port.call import Call
 from commands.port.errors import UsageError, invalid_argument, parse_argument
-from conditions import ConditionKind, may_hold
+from conditions import ConditionKind
 from node.config.node_settings import read_resources
 from records.needs import NO_NEEDS, Needs, StartTime
 
@@ -24,6 +27,11 @@ class Options:
 
     def __init__(self, call: Call, verb: str) -> None:
         self.verb = verb
+        advice = list(advice_on_options(verb, call.args))
+        for message in advice[:-1]:
+            call.err(message)
+        if advice:
+            raise UsageError(advice[-1])
         try:
             self._given, self.words = option_parser.split(verb, call.args)
         except GetoptError as error:
@@ -32,8 +40,17 @@ class Options:
                 f"{error.msg}. See: leoronic_{explained_by} --help"
             ) from None
         self._last = {option.spelling: word for option, word in self._given}
-        if not "".join(self.words[:1]).strip() or self.words[0] in ("--", ":::"):
-            raise call.usage_error("the command is missing")
+        if not "".join(self.words[:1]).strip() or self.words[0] in (
+            "--",
+            ":::",
+            "::::",
+        ):
+            problem = "the command is missing"
+            if verb == "map" and "--pipepart" not in self:
+                problem += (
+                    ". To run each line or value, type: leoronic_map 'bash -c {}'"
+                )
+            raise call.usage_error(problem)
         if "-i" in self and "-n" in self:
             raise UsageError("-i sends standard input and -n does not. Give only one")
         for option, word in dict(self._given).items():
@@ -47,6 +64,13 @@ class Options:
     def get(self, option: str, default: str = "") -> str:
         """Return the last value of an option."""
         return self._last.get(option, default)
+
+    def number(self, spelling: str) -> int:
+        """Return the value of an option that takes a size or a count; 0 without it."""
+        for option, word in reversed(self._given):
+            if option.spelling == spelling:
+                return cast(int, option_parser.value_of(option, word))
+        return 0
 
     def all(self, option: str) -> list[str]:
         """Return every value of an option that may be repeated."""
@@ -77,15 +101,9 @@ class Options:
             enqueue.resolve_condition(call.core, condition, {})
             for condition in needs.conditions
         ]
-        for node in self.all("--on"):
-            if node.split() != [node]:
-                remedy = "Write a node's name or address, or a tag"
-                raise invalid_argument("--on", node, remedy)
-            condition, known = ConditionKind.ON.of(node), call.core.members.everyone()
-            resolved.append(condition)
-            is_known = any(may_hold(condition, each) for each in known.values())
-            if not is_known and call.caller.is_terminal(2):
-                call.err(f"no machine has the name or tag {node}. See: leoronic_nodes")
+        resolved += named_machines.conditions_for(call, self.all("--on"))
+        if "--halt" in self:
+            needs = needs._replace(halt=mark_for_call(call.core.queue))
         patterns = [os.path.normpath(text) for text in self.all("--results")]
         results = "" if "--no-results" in self else ";".join(patterns or ["*"])
         return needs._replace(conditions=tuple(filter(None, resolved)), results=results)

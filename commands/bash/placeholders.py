@@ -4,6 +4,7 @@
     {#} its number          {//} its directory            {/.} last part, no extension
 
 With several lists or a table, {2}, {2/.} and {column} pick one value of a row.
+With --max-args, the word around a placeholder is repeated for each value.
 
 The command is parsed once, which gives the quoting around each placeholder. A value is
 then written in the form that fits that quoting. Where no such form exists, as inside
@@ -23,9 +24,11 @@ from __future__ import annotations
 import os
 import re
 import shlex
+from enum import Enum
 from typing import Callable, Mapping, Sequence
 
 from commands.bash import known_programs, syntax
+from commands.bash.repeated_words import NotRepeatable, find_repeated
 from commands.bash.scanner import FIRST_MARKER, MARKER, MARKERS_MAX, Quoting, Spot
 from records.compat import NamedTuple
 
@@ -66,15 +69,26 @@ class ValueSlot(NamedTuple):
     column: int | None = None
 
 
+class RowKind(str, Enum):
+    """What the values of one task are."""
+
+    COLUMNS = "columns"  # one of each list
+    GROUP = "group"  # several of one list
+    NONE = "none"  # It has only a number.
+
+
 class Fields(NamedTuple):
     """Which placeholders a command may use."""
 
     columns: int = 0  # {1} to {columns}
     names: Mapping[str, int] = {}  # the column of each {name}
     stem: Callable[[str], str] = without_extension
+    kind: RowKind = RowKind.COLUMNS
 
     def pattern(self) -> str:
         """Return a regular expression for all of them."""
+        if self.kind is RowKind.NONE:
+            return r"\{#\}"
         keys = [*map(str, range(1, self.columns + 1)), *self.names]
         keys = sorted(keys, key=len, reverse=True)
         key = "|".join([*map(re.escape, keys), ""])
@@ -82,9 +96,9 @@ class Fields(NamedTuple):
 
     def slot(self, found: re.Match[str]) -> ValueSlot:
         """Return the meaning of a match of `pattern`."""
-        key, part = found["key"], found["part"]
-        if part is None:
+        if found[0] == "{#}":
             return ValueSlot(NUMBER)
+        key, part = found["key"], found["part"]
         if not key:
             return ValueSlot(part)
         return ValueSlot(part, self.names[key] if key in self.names else int(key) - 1)
@@ -161,12 +175,31 @@ class Template:
         patterns += map(_root_pattern, self._roots)
         self._pattern = re.compile("|".join(patterns) or "(?!)")
         self._read(text)
-        if fields and all(slot.part == ROOT for slot in self.slots.values()):
+        has_values = fields and fields.kind is not RowKind.NONE
+        if has_values and all(slot.part == ROOT for slot in self.slots.values()):
             self._append_placeholder(text.rstrip(" \t\n"))
+        self._plural: set[str] = set()  # the markers that stand for a whole group
+        self._repeated: dict[str, str] = {}  # their words, by the last one in each
+        if self.fields.kind is RowKind.GROUP:
+            self._find_repeated()
+
+    def _find_repeated(self) -> None:
+        for marker, hole in self._holes.items():
+            is_value = hole.slot.part not in (NUMBER, ROOT) and hole.slot.column is None
+            if is_value and hole.contexts[0].quoting is not Quoting.COMMENT:
+                self._plural.add(marker)
+        try:
+            for word in find_repeated(self.lines, self._plural):
+                self._repeated[max(self._plural.intersection(word))] = word
+        except NotRepeatable as where:
+            raise PlaceholderError(
+                f"with --max-args, {{}} is several words, so it cannot be {where}. "
+                'Use the number {#} there, or a loop: for f in {}; do ... "$f"; done'
+            ) from None
 
     def _append_placeholder(self, text: str) -> None:
         self._read(text + " {}")
-        last = self._holes[-1] if self._holes and not self._rest else None
+        last = self._holes[max(self._holes)] if self._holes and not self._rest else None
         quoting = last.contexts[-1].quoting if last else Quoting.COMMENT
         if quoting is not Quoting.BARE:
             raise PlaceholderError(
@@ -199,15 +232,15 @@ class Template:
             by_marker[m][0][0] != "{" for each in polls for m in each
         )
         self.slots: dict[str, ValueSlot] = {}  # by marker
-        self._holes: list[_Hole] = []
+        self._holes: dict[str, _Hole] = {}  # likewise
         start = 0
         for marker in sorted(self.lines[0].places):
             found = by_marker[marker]
             slot = self.fields.slot(found) if found[0][0] == "{" else ValueSlot(ROOT)
             self.slots[marker] = slot
             before = text[start : found.start()]
-            self._holes.append(
-                _Hole(before, found[0], slot, contexts[marker], marker in kept)
+            self._holes[marker] = _Hole(
+                before, found[0], slot, contexts[marker], marker in kept
             )
             start = found.end()
         self._rest = text[start:]
@@ -220,10 +253,10 @@ class Template:
         """Return the command for one row. `whole` is used for {} if given."""
         variables: list[str] = []
         pieces = []
-        for hole in self._holes:
+        for marker, hole in self._holes.items():
             pieces.append(hole.before)
             values = [whole] if whole is not None and hole.source == "{}" else row
-            pieces.append(self._render(hole, number, values, variables))
+            pieces.append(self._render(marker, number, values, variables))
         assignments = (
             f"export leoronic_{index}={shlex.quote(text)}; "
             for index, text in enumerate(variables, 1)
@@ -237,21 +270,42 @@ class Template:
         return sum(line.lstrip("\t") in self._delimiters for line in text.split("\n"))
 
     def _render(
-        self, hole: _Hole, number: int, row: Sequence[str], variables: list[str]
+        self, marker: str, number: int, row: Sequence[str], variables: list[str]
     ) -> str:
-        inner = hole.contexts[0]
-        if inner.quoting is Quoting.COMMENT:
+        hole = self._holes[marker]
+        is_kept = hole.slot.part == ROOT and hole.keeps_paths
+        if is_kept or hole.contexts[0].quoting is Quoting.COMMENT:
             return hole.source
-        if hole.slot.part != ROOT:
-            values = self.fields.texts(hole.slot, number, row)
-            text = " ".join([self._value(hole, value, variables) for value in values])
-        elif hole.keeps_paths:
-            return hole.source
-        else:
-            text = self._workspace(inner)
+
+        def filled(text: str, index: int) -> str:
+            def inner_text(found: re.Match[str]) -> str:
+                values = [row[index]] if found[0] in self._plural else row
+                return self._inner(self._holes[found[0]], number, values, variables)
+
+            return MARKER.sub(inner_text, text)
+
+        if marker not in self._plural:
+            text = self._inner(hole, number, row, variables)
+        elif marker not in self._repeated:
+            text = filled(marker, 0)
+        else:  # The command's own text begins the first word, and ends the last one.
+            head, _, tail = self._repeated[marker].partition(marker)
+            others = (filled(f"{tail} {head}{marker}", i) for i in range(1, len(row)))
+            text = "".join([filled(marker, 0), *others])
         for context in hole.contexts[1:]:
             text = _quote(text, context, variables)
         return text
+
+    def _inner(
+        self, hole: _Hole, number: int, row: Sequence[str], variables: list[str]
+    ) -> str:
+        """Return what a placeholder becomes for the innermost shell."""
+        if hole.slot.part == ROOT:
+            return (
+                hole.source if hole.keeps_paths else self._workspace(hole.contexts[0])
+            )
+        values = self.fields.texts(hole.slot, number, row)
+        return " ".join([self._value(hole, value, variables) for value in values])
 
     def _value(self, hole: _Hole, value: str, variables: list[str]) -> str:
         context = hole.contexts[0]

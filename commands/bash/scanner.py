@@ -81,6 +81,8 @@ class Place(NamedTuple):
     end: int
     quoting: Quoting
     in_backquotes: bool
+    # The start and end of its word, if that is an argument or an item of a list.
+    argument: tuple[int, int] | None = None
 
 
 class TooDeep(Exception):
@@ -158,6 +160,7 @@ class Scanner:
 
     def read_word(self, is_argument: bool = False) -> str:
         """Read up to the next unquoted blank or operator."""
+        start = self.position
         pieces = [self.match(_SUBSCRIPTED)]
         if pieces[0]:
             self.read_expression("[", "]", Quoting.EVALUATED)
@@ -173,7 +176,14 @@ class Scanner:
                 break
             else:
                 pieces.append(self._read_bare())
-        return "".join(pieces)
+        word = "".join(pieces)
+        if is_argument and self.places:
+            self._note_argument(word, (start, self.position))
+        return word
+
+    def _note_argument(self, word: str, span: tuple[int, int]) -> None:
+        for marker in self.places.keys() & MARKER.findall(word):
+            self.places[marker] = self.places[marker]._replace(argument=span)
 
     def read_quoted(self, quoting: Quoting, closer: str = "") -> str:
         """Read quoted text up to `closer`, or to the end if there is none."""

@@ -7,6 +7,7 @@ import re
 import shlex
 from typing import TYPE_CHECKING, Iterator, Sequence
 
+from cluster.scheduling.halting import is_halted
 from cluster.scheduling.verdicts import ANY_VIEW, ELSEWHERE
 from commands.following import reasons
 from commands.following.lookup import title
@@ -38,7 +39,7 @@ async def report_failures(call: Call, records: TaskList) -> int:
     for index, record in enumerate(records):
         groups.setdefault(cause_of(record), []).append(index)
         await call.checkpoint()
-    ranked = sorted(groups.values(), key=len, reverse=True)
+    ranked = sorted(groups.values(), key=lambda g: (is_halted(records[g[0]]), -len(g)))
     for group in ranked[:CAUSES_SHOWN]:
         examples = await _examples(call, records.chosen(group))
         call.err(describe(call.core, examples, len(group)))
@@ -78,7 +79,7 @@ def cause_of(record: Record) -> object:
             if part and part in text:
                 text = re.sub(rf"(?<![^\W_]){re.escape(part)}(?![^\W_])", "0", text)
     if record.state is State.DELETED:
-        return record.state
+        return record.state, is_halted(record)
     code = reasons.detail(record).get("exit")
     return record.state, code, bool(record.delivery_error), _VARYING.sub("0", text)
 
@@ -98,6 +99,8 @@ def example_of(group: Sequence[Record]) -> Record:
 def describe(core: Core, group: list[Record], count: int = 1) -> str:
     """Say in one line how `count` tasks like these ended, and what to do next."""
     first = example_of(group)
+    if is_halted(first):
+        return f"--halt has cancelled {counted(count, 'waiting task')}"
     text = reasons.ending(first)
     if count > 1 and first.state is State.FAILED and not first.delivery_error:
         where = listed(machines_of(group), MACHINES_SHOWN)

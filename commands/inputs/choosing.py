@@ -20,9 +20,9 @@ from typing import Iterable, Iterator, Mapping, Sequence
 from commands.bash import compilers, syntax
 from commands.bash.known_programs import looks_like_code
 from commands.bash.mentions import Extent, Mention, Mentions, find_mentions
-from commands.bash.placeholders import Fields, Template
+from commands.bash.placeholders import Fields, RowKind, Template
 from commands.bash.scanner import MARKER
-from commands.inputs import local_ties, unkept_status
+from commands.inputs import local_ties, slurm_scripts, unkept_status
 from commands.inputs.copy_plan import CallFiles, Copying, CopyPlan, plan_copies
 from commands.inputs.directory_listing import with_index
 from commands.inputs.outside_paths import OutsidePaths
@@ -74,6 +74,7 @@ class InputRequest(NamedTuple):
     is_map: bool = False  # whether the command has placeholders
     columns: int = 0  # as in Fields
     names: Mapping[str, int] = {}
+    row_kind: RowKind = RowKind.COLUMNS
     sends: Sequence[str] = ()  # --send
     no_send: bool = False
     variables: Mapping[str, str] = {}
@@ -240,7 +241,9 @@ def _survey(
         plan.read_by_others.update(
             dict.fromkeys(code_variables.looked_up_in(text), path)
         )
-    survey = _with_ties(survey, tree, request, code, environ)
+    survey = _with_ties(survey, tree, request, code, environ)._replace(
+        warnings=slurm_scripts.ignored_directives(request.commands[0], code.texts)
+    )
     submitter = survey.submitter._replace(lacks_neighbours=plan.is_lean)
     if UNLISTED not in given:  # Snakemake's jobs check their own paths.
         outside = plan.outside_paths(code, environ)
@@ -560,7 +563,7 @@ class _Plan:
                 mentions = find_mentions(syntax.parse(command), variables)
                 yield mentions._replace(paths=[*mentions.paths, *_of_values(row)])
             return
-        fields = Fields(request.columns, request.names)
+        fields = Fields(request.columns, request.names, kind=RowKind(request.row_kind))
         template = Template(request.commands[0], fields)
         mentions = find_mentions(template.lines[0], variables)
         varying = [each for each in mentions.paths if MARKER.search(each.path)]
@@ -656,7 +659,7 @@ def _bind(
     texts = {ord(m): template.fields.texts(slot, number, row) for m, slot in slots}
     bound: dict[Mention, None] = {}
     # With several columns, {} is a word for each of them.
-    for column in range(max(map(len, texts.values()))):
+    for column in range(max(map(len, texts.values()), default=0)):
         plain = {code: parts[column % len(parts)] for code, parts in texts.items()}
         for mention in mentions:
             table = plain

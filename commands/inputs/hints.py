@@ -176,6 +176,20 @@ async def function_hint(call: Call, missing: Sequence[str]) -> str:
     return ""
 
 
+async def script_hint(call: Call, name: str) -> str:
+    """Explain a missing program if it is a file in the caller's directory."""
+    request = [call.cwd, [name], None]
+    try:
+        found = await remote_work.run_on(call, call.ghost, existing_paths, request)
+    except CommandError:
+        return ""  # The hint is optional.
+    if not found or "/" in name:
+        return ""
+    word = shlex.quote(name)
+    program = "python3" if name.endswith(".py") else "bash"
+    return f"For the script in this directory, write ./{word}, or: {program} {word}"
+
+
 def _plain_quotes(message: str) -> str:
     return message.replace("\u2018", "'").replace("\u2019", "'")
 

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import shlex
+from contextlib import suppress
 from typing import Sequence
 
 from records.compat import NamedTuple
 from records.needs import Needs
+from records.record import Record
 
 FILES_MAX = 100  # of the named files, how many a record lists
 
@@ -16,6 +19,7 @@ class Recipe(NamedTuple):
     no_send: bool
     sends: Sequence[str]
     files: Sequence[str]
+    is_grouped: bool = False  # The task's value is several, quoted as for bash.
 
     def encode(self) -> tuple[str, ...]:
         """Return the form that `Workspace.recipe` holds."""
@@ -23,6 +27,7 @@ class Recipe(NamedTuple):
             "no-send" if self.no_send else "send",
             *(f"send={path}" for path in self.sends),
             *(f"file={path}" for path in self.files[:FILES_MAX]),
+            *["grouped"] * self.is_grouped,
         )
 
 
@@ -39,11 +44,25 @@ def recipe_of(needs: Needs) -> Recipe | None:
     pairs = [word.partition("=")[::2] for word in words[1:]]
     sends = [value for key, value in pairs if key == "send"]
     return Recipe(
-        words[0] == "no-send", sends, [v for key, v in pairs if key == "file"]
+        words[0] == "no-send",
+        sends,
+        [v for key, v in pairs if key == "file"],
+        "grouped" in words,
     )
 
 
 def input_names(needs: Needs) -> Sequence[str]:
     """Return a task's input files as its user knows them, for listings."""
     recipe = recipe_of(needs)
-    return [file.name for file in needs.files] if recipe is None else recipe.files
+    if recipe is None:
+        return [file.name for file in needs.files]
+    return [*recipe.files, needs.piece.name] if needs.piece else recipe.files
+
+
+def values_of(record: Record) -> list[str]:
+    """Return the values of a map's task, as far as its record has them."""
+    workspace = record.needs.workspace
+    if workspace is not None and "grouped" in workspace.recipe:
+        with suppress(ValueError):  # It was cut off within quotes.
+            return shlex.split(record.value)
+    return [record.value]

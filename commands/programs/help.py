@@ -8,6 +8,8 @@ own, started by the launcher:
     help VERB            the same text as leoronic_VERB --help
     help --man           the man page, in roff
     help --markdown      docs/reference/commands.md
+    help --markdown parallel    docs/reference/other-tools.md
+    help --unknown WORD  what to type in place of a word that is no verb
     help --complete ...  Tab completion of verbs and options
 """
 
@@ -16,6 +18,7 @@ from __future__ import annotations
 import difflib
 import os
 import re
+import shutil
 import textwrap
 from typing import Iterator, Mapping, Sequence
 
@@ -23,8 +26,10 @@ from commands import completion
 from commands.port import usage
 from commands.port.columns import cut
 from commands.port.errors import UsageError
+from commands.port.other_tools import Topic, find_counterpart
 from commands.port.usage import PREFIX
 from commands.port.wording import quoted
+from commands.programs import other_tools_page
 from commands.verbs import ALIASES, NAMES, VERBS, HelpSection
 from node.advice import COMMAND, in_help
 from node.terminal import SPELLING, say, show
@@ -40,12 +45,9 @@ FIRST_STEPS = {
     "leoronic_join USER@HOST": "add a machine over ssh",
     "leoronic_map 'gzip -k {}' -- *.txt": "use all machines for a job",
 }
-NOT_VERBS = {
-    **dict.fromkeys("start up init daemon background".split(), "leoronic --background"),
-    **{word: "leoronic --" + word for word in "ghost install uninstall demo".split()},
-    "restart": "leoronic_stop; leoronic --background",
-    "settings": "leoronic_config",
-}
+LAUNCHER_WORDS = ("ghost", "install", "uninstall", "demo")  # options, not verbs
+OTHER_TOOLS = ("parallel", "xargs", "slurm")
+LIKENESS_MIN = 0.75  # of a mistyped verb; two swapped letters of four reach it
 COMMON = (
     "run map add jobs top web get_output why retry del_task nodes doctor stop".split()
 )
@@ -78,6 +80,7 @@ def help_(verbs: Verbs, verb: str = "") -> str:
     """leoronic_help [--all | VERB]: list the commands, or explain one.
 
     This works without a running node, and so do -h and --help after any command.
+    In place of VERB, parallel, xargs or slurm lists our counterparts to those.
 
     --all   list every command; a terminal otherwise gets only the common ones
     """
@@ -88,10 +91,25 @@ def help_(verbs: Verbs, verb: str = "") -> str:
     name = ALIASES.get(name, name)
     if name in verbs:
         return usage.spelled(usage.text_of(verbs[name]), SPELLING)
-    guess = nearest(name, list(NAMES))
-    guess = NOT_VERBS.get(name) or (guess and PREFIX + guess)
-    advice = f"did you mean: {guess}" if guess else "see: leoronic_help"
-    raise UsageError(f"there is no command {quoted(verb)}; {advice}")
+    if name in OTHER_TOOLS:
+        return "".join(
+            line + "\n" for line in other_tools_page.as_text(SPELLING, COLUMNS)
+        )
+    raise _no_such_verb(name)
+
+
+def _no_such_verb(word: str) -> UsageError:
+    row = find_counterpart(word, "", Topic.VERB)
+    if row is not None:
+        advice = f"did you mean: {row.advice_for()}"
+    elif word in LAUNCHER_WORDS:
+        advice = f"did you mean: leoronic --{word}"
+    elif " " in word or shutil.which(word):
+        advice = "to run a program, begin with: leoronic_run or leoronic_map"
+    else:
+        guess = nearest(word, list(NAMES))
+        advice = f"did you mean: {PREFIX}{guess}" if guess else "see: leoronic_help"
+    return UsageError(f"there is no command {quoted(word)}; {advice}")
 
 
 def version() -> str:
@@ -109,12 +127,12 @@ def public_verbs() -> dict[str, object]:
 
 def nearest(word: str, names: list[str]) -> str:
     """Guess which command a word was meant to be, or return ""."""
-    for name, entry in VERBS.items():
-        if word in entry.synonyms.split():
-            return name
     if not word.startswith("sto"):  # Nobody should stop a node because of a guess.
         names = [name for name in names if name != "stop"]
-    return "".join(difflib.get_close_matches(word, names, n=1, cutoff=0.5))
+    swapped = [name for name in names if sorted(name) == sorted(word)]
+    return "".join(
+        difflib.get_close_matches(word, names, 1, LIKENESS_MIN) or swapped[:1]
+    )
 
 
 def _sections(verbs: Verbs) -> Iterator[tuple[str, dict[str, usage.Help]]]:
@@ -256,6 +274,10 @@ def _answer(args: Sequence[str]) -> str:
         if rest not in ([], ["-h"], ["--help"]):
             raise UsageError("too many arguments. Usage: leoronic_version")
         return help_(known, "version") if rest else version()
+    elif option == "--unknown":
+        raise _no_such_verb("".join(rest))
+    elif list(args) == ["--markdown", "parallel"]:
+        lines = list(other_tools_page.as_markdown())
     elif rest:
         raise UsageError("too many arguments. Usage: leoronic_help [--all | VERB]")
     elif option == "--man":

@@ -82,6 +82,7 @@ class Survey(NamedTuple):
     environments: Sequence[str] = ()  # requirements: those that the line may use
     locked: str = ""  # a file that is locked here, and that the tasks may lock too
     unkept_status: str = ""  # words that ask for what a file's copy lacks, as -atime
+    warnings: Sequence[str] = ()  # about the code that it runs
 
 
 def parse_survey(fields: Json) -> Survey:

@@ -18,7 +18,7 @@ from typing import Iterator, Sequence
 
 from commands.adding.delimited import nearest
 from commands.bash import known_programs, syntax
-from commands.bash.placeholders import Fields
+from commands.bash.placeholders import Fields, RowKind
 from commands.bash.words import literal
 from commands.port.errors import UsageError
 from commands.port.wording import counted, listed, quoted
@@ -113,7 +113,9 @@ def _unknown_key(key: str, meant: str, fields: Fields, columns: Sequence[str]) -
     shown = quoted(key)
     as_text = f'For braces that are text, write \\{{{shown}\\}} or {{""{shown}}}'
     if not columns:
-        lists = counted(fields.columns, "list")
+        lists = counted(
+            fields.columns, "value" if fields.kind is RowKind.GROUP else "list"
+        )
         return f"the command uses {{{shown}}}, but it has only {lists}"
     problem = f"{{{shown}}} is not a column."
     if key in columns:

@@ -12,7 +12,7 @@ from typing import Sequence
 from commands.adding import fields
 from commands.adding.options import Options
 from commands.bash import compilers, known_programs, syntax
-from commands.bash.placeholders import Fields, PlaceholderError, Template
+from commands.bash.placeholders import Fields, PlaceholderError, RowKind, Template
 from commands.following import lookup
 from commands.inputs import report
 from commands.inputs.choosing import ChosenInputs, InputRequest
@@ -27,11 +27,10 @@ from commands.submit import machine_check, stdin
 from commands.submit.values import Values, parse_aside
 from commands.submit.variables import describe_shell, warn_of_unsent
 from records.compat import NamedTuple
-from records.needs import PROFILE_NAMES, LargeData, Needs, Workspace
+from records.needs import PROFILE_NAMES, File, LargeData, Needs, Workspace
 from records.record import NewTask
 from records.submitter import NODE, Submitter
 
-VALUE_CHARS_MAX = 4096  # of a value as the record keeps it; no path is longer
 WITHHELD_MAX = 20  # paths that a record lists
 
 
@@ -124,6 +123,8 @@ class Builder:
             )
             submitter = submitter._replace(server=used if is_tied else "")
         self._model = self._model._replace(needs=with_profile(needs, submitter, survey))
+        for warning in survey.warnings:
+            self._call.err(warning)
         if survey.locked:
             self._call.err(
                 f"{quoted(survey.locked)} is locked here, but a task may lock a copy, "
@@ -192,7 +193,9 @@ class Builder:
             command, needs = self._commands.popleft(), self._needs[reply.indexes[row]]
             if self._typed.get(row, command) != command:
                 needs = needs._replace(typed=self._typed.pop(row))
-            value = " ".join(rows[row])[:VALUE_CHARS_MAX]
+            if self._values.pieces:
+                needs = _with_piece(needs, self._values.pieces[row])
+            value = self._values.shown(row)
             tasks.append(NewTask(command, needs, home=model.home, value=value))
             await self._call.checkpoint()
         return tasks
@@ -243,7 +246,7 @@ async def build(
         merges_output=_merges_output(call, options),
     )
     reading = InputReading(call, call.ghost, request)
-    recipe = Recipe(request.no_send, request.sends, ())
+    recipe = Recipe(request.no_send, request.sends, (), values.is_grouped)
     builder = Builder(call, values, reading, NewTask("", needs, home=home), recipe)
     try:
         sent = set(variables)
@@ -284,6 +287,8 @@ async def _request(
         is_map=values.fields is not None,
         columns=placeholders.columns,
         names=placeholders.names,
+        row_kind=placeholders.kind,
+        other_values=[piece.name for piece in values.pieces[:1]],
         sends=options.all("--send"),
         no_send="--no-send" in options,
         has_after=bool(needs.after),
@@ -349,8 +354,20 @@ def _fill(template: Template, number: int, row: Sequence[str]) -> str:
         fields.check_command(command)
     except (PlaceholderError, UsageError) as error:
         place = f"value {number}, {quoted(' '.join(row))}: " if row else ""
+        if template.fields.kind is RowKind.GROUP and isinstance(error, UsageError):
+            raise UsageError(
+                f"the command of task {number} is too long. Give a smaller --max-args"
+            ) from None
         raise UsageError(f"{place}{error}") from None
     return command
+
+
+def _with_piece(needs: Needs, piece: File) -> Needs:
+    return needs._replace(
+        files=(*needs.files, piece),
+        workspace=(needs.workspace or Workspace())._replace(stdin=piece.digest),
+        data=needs.data._replace(is_large=True),
+    )
 
 
 def with_profile(needs: Needs, submitter: Submitter, survey: Survey) -> Needs:
@@ -377,7 +394,8 @@ def with_inputs(needs: Needs, recipe: Recipe, reply: ChosenInputs, index: int) -
     files = [file for file in needs.files if file.digest == workspace.stdin][:1]
     files += [file for file in needs.files if file.name in PROFILE_NAMES]
     divisible = (f.digest for f in stored.files if f.name in reply.copies.divisible)
-    data = LargeData(reply.copies.is_large, tuple(divisible), stored.unlisted_bytes)
+    is_large = reply.copies.is_large or needs.piece is not None
+    data = LargeData(is_large, tuple(divisible), stored.unlisted_bytes)
     needs = needs._replace(
         files=(*stored.files, *files), workspace=workspace, data=data
     )

@@ -7,6 +7,7 @@ tasks see the same files as if they had all been added at once.
 
 from __future__ import annotations
 
+from cluster.scheduling.halting import is_halted
 from commands.adding.enqueue import add_to_queue
 from commands.port.call import Call
 from commands.port.errors import CommandError, Refused
@@ -50,7 +51,7 @@ async def add_while_reading(
 def _was_stopped(call: Call, added: list[Record]) -> bool:
     """Return whether the user has deleted the job, as opposed to some of its tasks."""
     newest = call.core.queue.records.get(added[-1].key)
-    if newest is None or newest.state is not State.DELETED:
+    if newest is None or newest.state is not State.DELETED or is_halted(newest):
         return False
     live = call.core.queue.records.live
     return not any(r.key in live and live[r.key].state in UNFINISHED for r in added)

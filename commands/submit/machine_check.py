@@ -323,6 +323,7 @@ async def _refuse(call: Call, names: list[str], workers: Sequence[Worker]) -> No
             f"no machine has all of {listed(names)}. Install them on one"
         )
     hint = await hints.function_hint(call, names)
+    hint = hint or await hints.script_hint(call, names[0])
     where = "any machine"
     if len(workers) < len(call.core.members.everyone()):
         where = listed(sorted(worker.name for worker in workers), 3)

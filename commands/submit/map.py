@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import Sequence
 
+from cluster.scheduling.halting import is_halted
 from commands.adding.enqueue import add_to_queue
 from commands.adding.option_help import lists_options
 from commands.adding.options import Options
@@ -12,9 +14,10 @@ from commands.following.printing import BOTH
 from commands.following.summary import Summary
 from commands.following.task_list import TaskList
 from commands.inputs import hints
+from commands.inputs.recipe import recipe_of
 from commands.port.call import Call
 from commands.port.wording import counted, listed
-from commands.submit import building, growing, resuming, values
+from commands.submit import building, growing, pipepart, resuming, values
 from commands.submit.building import Built
 from commands.submit.notifying import Notification
 from commands.submit.outside_changes import outlast_tick
@@ -42,10 +45,12 @@ async def map_(call: Call) -> int:
     OPTIONS
 
     The other options are those of leoronic_run.
+    For those of GNU parallel, xargs and Slurm: leoronic_help parallel
     """
     options = Options(call, "map")
     notification = Notification(call, options)
-    sweep = await values.read_values(call, options)
+    read = pipepart.read_pieces if "--pipepart" in options else values.read_values
+    sweep = await read(call, options)
     home = building.home_of(call, options)
     prefix = building.name_prefix(sweep.command, home)
     resumes = "--resume" in options
@@ -60,7 +65,7 @@ async def map_(call: Call) -> int:
     _warn_of_outdated(call, continuation.outdated)
     if continuation.reused or (resumes and continuation.replaced):
         label = str(earlier[0].label)
-        _explain(call, earlier[0].label.name, continuation, resumes)
+        _explain(call, earlier[0].label.name, continuation, options)
     else:
         name = options.name or building.new_name(call, prefix)
         label, continuation = building.label_for(call, name), afresh
@@ -68,6 +73,7 @@ async def map_(call: Call) -> int:
     rows = [row for row in range(len(built.tasks)) if row not in continuation.reused]
     if rows:
         await announce(call, built)
+        pipepart.announce_pieces(call, built.tasks)
     if "--dry-run" in options:
         await print_dry_run(call, built, rows)
         return 0
@@ -117,7 +123,8 @@ async def _run_job(
             added = await growing.add_while_reading(call, new, built.rest, notification)
             count = len(added)
         if waits and count:
-            _say_on_interrupt(call, name, bool(built.reply.copies.in_place_bytes))
+            in_place = built.reply.copies.in_place_bytes or "--pipepart" in options
+            _say_on_interrupt(call, name, bool(in_place))
         if built.rest is None and (new or not count):
             added = await add_to_queue(call, new, not waits, is_followed=waits)
     if not waits:
@@ -182,12 +189,24 @@ async def _finish_map(
     if failed == count == 1 and "*" in problems[0].value:
         call.err(f"the value was {problems[0].value} itself. Does any file match it?")
     if failed:
-        call.err(
-            f"{failed} of {counted(count)} failed. "
-            f"To try {'it' if failed == 1 else 'them'} again: leoronic_retry {name}"
-        )
+        _name_groups(call, problems, failed)
+        again = f"To try {'it' if failed == 1 else 'them'} again"
+        if State.DELETED in problems.states() and any(map(is_halted, problems)):
+            again += " and run the rest"
+        call.err(f"{failed} of {counted(count)} failed. {again}: leoronic_retry {name}")
     await summary.report(problems)
     return code
+
+
+def _name_groups(call: Call, problems: TaskList, count: int) -> None:
+    """Name the values of failed tasks that have several, unless a title has done so."""
+    states = enumerate(problems.states())
+    failed = (problems[index] for index, state in states if state is State.FAILED)
+    for record in islice(failed, causes.CAUSES_SHOWN):
+        is_shown = count == 1 and len(record.value) <= lookup.VALUE_CHARS_MAX
+        recipe = recipe_of(record.needs)
+        if recipe and recipe.is_grouped and not is_shown:
+            call.err(f"{record.shown} failed with the values {record.value}")
 
 
 def _in_order(
@@ -224,7 +243,11 @@ def _warn_of_outdated(call: Call, records: Sequence[Record]) -> None:
         )
 
 
-def _explain(call: Call, name: str, continuation: Continuation, resumes: bool) -> None:
+def _explain(
+    call: Call, name: str, continuation: Continuation, options: Options
+) -> None:
+    resumes = "--resume" in options
+    unit = "task" if "--max-args" in options or "--pipepart" in options else "value"
     reused = continuation.reused.values()
     done = sum(continuation.earlier.head(index)[2] is State.DONE for index in reused)
     if not resumes or done < len(reused):
@@ -232,7 +255,7 @@ def _explain(call: Call, name: str, continuation: Continuation, resumes: bool) -
         call.err(f"attaching to {name}: {done} done, {unfinished} unfinished")
     if resumes and done:
         call.err(
-            f"skipping {counted(done, 'value')} that succeeded before. "
+            f"skipping {counted(done, unit)} that succeeded before. "
             f"For the output, see: leoronic_get_output {name}"
         )
     if continuation.missing:

@@ -255,6 +255,7 @@ def _without_inputs(needs: Needs) -> Needs:
     kept = Workspace(stdin=workspace.stdin, env=workspace.env, mirror=workspace.mirror)
     start = needs.start and StartTime(needs.start.text)
     needs = needs._replace(typed="", merges_output=False, start=start, data=LargeData())
+    needs = needs._replace(halt=bool(needs.halt))
     return needs._replace(files=(), workspace=kept, submitter=_lasting(needs.submitter))
 
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import Sequence
+from typing import Iterable, Sequence
 
+from cluster.scheduling.halting import is_halted, mark_for_call
 from commands.adding import enqueue
 from commands.following import lookup
 from commands.following.task_list import TaskList
@@ -12,7 +13,7 @@ from commands.inputs import chosen_files, report
 from commands.inputs.choosing import InputRequest
 from commands.inputs.copy_plan import Copying
 from commands.inputs.history import History
-from commands.inputs.recipe import Recipe, recipe_of
+from commands.inputs.recipe import Recipe, recipe_of, values_of
 from commands.port import remote_work
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import Refused, UsageError
@@ -29,6 +30,7 @@ from records.record import UNFINISHED, NewTask, Record, State
 from records.submitter import VARIABLES_NAME, Submitter
 
 WORDS_MAX = 3  # in the advice; a wait without any covers all that the shell has added
+_UNSUCCESSFUL = State.FAILED, State.DELETED
 
 
 class _Group(NamedTuple):
@@ -41,6 +43,7 @@ class _Group(NamedTuple):
     env: tuple[str, ...]
     submitter: Submitter | None
     variables: File | None
+    is_grouped: bool  # see Recipe
 
 
 async def retry(call: Call) -> None:
@@ -48,7 +51,8 @@ async def retry(call: Call) -> None:
 
     A NAME means the failed tasks of that job, and all means every failed task that
     has not been retried. hello becomes hello.r1, then hello.r2. A task that waits
-    for another one waits for its newest try.
+    for another one waits for its newest try. Tasks that --halt has cancelled
+    count as failed.
 
     Tasks of leoronic_run, leoronic_map and leoronic_add get their input files as
     they are now, so a script that you have fixed is used.
@@ -57,11 +61,14 @@ async def retry(call: Call) -> None:
     """
     options, words = call.parse(1, ANY_NUMBER, "same-files")
     records = await (_all_failed(call) if "all" in words else _chosen(call, words))
+    await _check_pieces(call, records)
     renewed = {} if "same-files" in options else await _read_inputs(call, records)
     await _check_in_place(call, [r for r in records if r.key not in renewed])
-    tasks = []
+    tasks, mark = [], mark_for_call(call.core.queue)
     for record in records:
         needs = renewed.get(record.key) or _stored_needs(call, record)
+        if needs.halt:
+            needs = needs._replace(halt=mark)
         task = NewTask(record.command, needs, home=record.home, value=record.value)
         tasks.append(enqueue.as_retry(call.core, task, record))
         await call.checkpoint()
@@ -86,13 +93,16 @@ def _next_step(tasks: list[NewTask], records: list[Record]) -> str:
 
 async def _all_failed(call: Call) -> list[Record]:
     heads = call.core.queue.records.heads()
-    keys = [key for _, key, state in heads if state is State.FAILED]
+    keys = [key for _, key, state in heads if state in _UNSUCCESSFUL]
     return sorted(await _failed(call, lookup.newest_tries(call, keys)))
 
 
 async def _failed(call: Call, tasks: TaskList) -> list[Record]:
     states = zip(tasks.keys, tasks.states())
-    return await lookup.load(call, [k for k, state in states if state is State.FAILED])
+    found = await lookup.load(
+        call, [k for k, state in states if state in _UNSUCCESSFUL]
+    )
+    return [each for each in found if each.state is State.FAILED or is_halted(each)]
 
 
 async def _chosen(call: Call, words: Sequence[str]) -> list[Record]:
@@ -116,25 +126,35 @@ async def _chosen(call: Call, words: Sequence[str]) -> list[Record]:
     return finished
 
 
+async def _check_pieces(call: Call, records: list[Record]) -> None:
+    """A piece of a changed file would not fit those that have succeeded."""
+    pieces = ((r, [r.needs.piece]) for r in records if r.needs.piece)
+    remedy = "so its pieces differ. Start the whole map again"
+    await _refuse_changed(call, pieces, remedy)
+
+
 async def _check_in_place(call: Call, records: list[Record]) -> None:
+    inputs = ((r, r.needs.files) for r in records if r.needs.reads_in_place)
+    remedy = "and it was read in place. Put it back, or retry without --same-files"
+    await _refuse_changed(call, inputs, remedy)
+
+
+async def _refuse_changed(
+    call: Call, inputs: Iterable[tuple[Record, Sequence[File]]], remedy: str
+) -> None:
     """Refuse tasks whose files in place are no longer as they were at their add."""
     by_node: dict[str, dict[str, str]] = defaultdict(dict)
-    for record in records:
-        if record.needs.reads_in_place:
-            caller = call.core.scheduler.caller_of(record)
-            names = by_node[caller.node_id if caller else record.home.node]
-            names.update((file.digest, file.name) for file in record.needs.files)
-    for node, files in by_node.items():
+    for record, files in inputs:
+        caller = call.core.scheduler.caller_of(record)
+        names = by_node[caller.node_id if caller else record.home.node]
+        names.update((file.digest, file.name) for file in files)
+    for node, names in by_node.items():
         from commands.inputs.versions_in_place import first_changed
 
         there = "" if node == call.core.me.node_id else node
-        path = await remote_work.run_on(call, there, first_changed, files)
+        path = await remote_work.run_on(call, there, first_changed, names)
         if path:
-            raise Refused(
-                f"{INPUT_CHANGED.format(path)}, and it was read in place. "
-                "Put it back, or retry without --same-files",
-                nothing_added=True,
-            )
+            raise Refused(f"{INPUT_CHANGED.format(path)}, {remedy}", nothing_added=True)
 
 
 def _stored_needs(call: Call, record: Record) -> Needs:
@@ -158,7 +178,9 @@ async def _read_inputs(call: Call, records: list[Record]) -> dict[str, Needs]:
             sends = tuple(recipe.sends)
             software = submitter, record.needs.file(VARIABLES_NAME)
             job = record.home, record.label
-            group = _Group(*job, recipe.no_send, sends, env, *software)
+            group = _Group(
+                *job, recipe.no_send, sends, env, *software, recipe.is_grouped
+            )
             groups[group].append(record)
     renewed: dict[str, Needs] = {}
     changed: dict[str, None] = {}
@@ -181,14 +203,14 @@ async def _renew(
     node = "" if node == call.core.me.node_id else node
     is_map = any(record.value for record in records)
     keys = queue.labels.get(group.label, ()) if is_map else ()
-    other_values = []
+    other_values = list({r.needs.piece.name for r in records if r.needs.piece})
     for record in lookup.listing(call).add_keys(keys):
-        other_values.append(record.value)
+        other_values += values_of(record)
         await call.checkpoint()
     request = InputRequest(
         directory=directory,
         commands=[record.command for record in records],
-        rows=[[record.value] for record in records],
+        rows=list(map(values_of, records)),
         sends=group.sends,
         no_send=group.no_send,
         variables=dict(text.split("=", 1) for text in group.env),
@@ -209,7 +231,8 @@ async def _renew(
             variables_read=submitter.variables_read,
             serves_views=now.serves_views and submitter.serves_views,
         )
-    history, recipe = History(call, node, reply), Recipe(group.no_send, group.sends, ())
+    history = History(call, node, reply)
+    recipe = Recipe(group.no_send, group.sends, (), group.is_grouped)
     changed: list[str] = []
     for record, index in zip(records, reply.indexes):
         needs = record.needs
@@ -226,8 +249,10 @@ async def _renew(
 
 
 def _copying(records: list[Record]) -> Copying:
-    if any(record.needs.reads_in_place for record in records):
-        return Copying.NEVER
+    for needs in (record.needs for record in records):
+        others = tuple(set(needs.files) - {needs.piece})
+        if needs._replace(files=others).reads_in_place:
+            return Copying.NEVER
     return Copying.ALWAYS
 
 

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import re
+
 from cluster.scheduling.verdicts import NOT_FOUND
 from commands.adding.enqueue import add_to_queue
 from commands.adding.option_help import lists_options
 from commands.adding.options import Options
+from commands.bash import known_programs
 from commands.following import causes, lookup, reasons
 from commands.following.printing import BOTH
 from commands.following.progress import own_writer
@@ -38,6 +41,7 @@ async def run(call: Call) -> int:
         raise UsageError("--everywhere and --on exclude each other. Give only one")
     if "--everywhere" in options and options.get("--programs") == MINE:
         raise UsageError("--everywhere uses each machine's programs. Drop --programs")
+    _refuse_prompt(call, options)
     notification = Notification(call, options)
     try:
         built = await build_single(call, options)
@@ -57,6 +61,24 @@ async def run(call: Call) -> int:
         code = await finish_run(call, lookup.listing(call, records), built)
     await notification.report()
     return code
+
+
+def _refuse_prompt(call: Call, options: Options) -> None:
+    """Without input, a shell that was meant to be interactive would end at once."""
+    program, *arguments = " ".join(options.words).split()
+    if not call.caller.is_terminal(0) or "-i" in options or "-n" in options:
+        return
+    is_bare = all(re.fullmatch("-[il]+|--login", word) for word in arguments)
+    is_installed = "/" not in program or "/bin/" in program
+    if (
+        is_bare
+        and is_installed
+        and known_programs.program_of(program) in known_programs.INTERPRETERS
+    ):
+        raise UsageError(
+            f"a task has no terminal, so {program} would end at once. Give it a "
+            f"script, or log in with: ssh {options.get('--on', 'MACHINE')}"
+        )
 
 
 async def finish_run(call: Call, records: TaskList, built: Built | None = None) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from functools import reduce
 from hashlib import sha256
 from itertools import product
@@ -11,18 +12,24 @@ from typing import Callable, Sequence, TypeVar
 
 from commands.adding.fields import check_command, check_count, check_line_count
 from commands.adding.options import Options
-from commands.bash.placeholders import SIMPLE, Fields, join_words
+from commands.bash.placeholders import SIMPLE, Fields, RowKind, join_words
+from commands.port import other_tools
 from commands.port.call import Call
 from commands.port.errors import UsageError, invalid_argument
 from commands.port.wording import counted, quoted
 from commands.submit.braces import KEYED, check_keys, unusual_names
 from node import text
 from records.compat import NamedTuple
+from records.needs import File
 
 VALUES_BYTES_MAX = 128 << 20
 QUICK_CHARS = 1000  # a command of this length is parsed within a turn of the loop
 LIST_MARKS = (":::", ":::+", "::::", "::::+")
 TABLE_OPTIONS = ("--separator", "--header", "--no-header")
+PIECE_OPTIONS = ("--block", "--record-lines", "--record-start")
+POSITIONS_MAX = 99  # {1}, {2} and so on, with --max-args
+VALUE_CHARS_MAX = 4096  # of a value as the record keeps it; no path is longer
+_POSITION = re.compile(r"(?<![$\\])\{([1-9][0-9]?)[./]{0,2}\}")
 _IN_WORKSPACE = re.compile(r"(?:^|/)\.leoronic-[0-9a-f]{12}(?:/|$)")
 
 Row = Sequence[str]
@@ -36,6 +43,21 @@ class Values(NamedTuple):
     fields: Fields | None  # None: not a map, and the one row is empty
     rows: Sequence[Row]
     sources: Sequence[str] = ()  # the digests of the files that the values came from
+    pieces: Sequence[File] = ()  # with --pipepart, the standard input of each row
+
+    @property
+    def is_grouped(self) -> bool:
+        """Whether a row has several values of one list."""
+        return self.fields is not None and self.fields.kind is RowKind.GROUP
+
+    def shown(self, row: int) -> str:
+        """Return what the task of a row is called by."""
+        if self.pieces:
+            return f"piece {row + 1}"
+        words = self.rows[row]
+        return " ".join(map(shlex.quote, words) if self.is_grouped else words)[
+            :VALUE_CHARS_MAX
+        ]
 
 
 def single(options: Options) -> Values:
@@ -50,17 +72,58 @@ async def parse_aside(call: Call, command: str, parse: Callable[[], T]) -> T:
 
 async def read_values(call: Call, options: Options) -> Values:
     """Return the command and the values of a map."""
-    words = options.words
-    _check_words_after_a_line(words)
+    values = await _read_rows(call, options)
+    for advice in other_tools.about_placeholders(values.command):
+        call.err(advice)
+    return _grouped(values, options.number("--max-args"))
+
+
+def _group_fields(options: Options, words: Row, has_lists: bool) -> Fields:
+    """Return the placeholders for one list of values.
+
+    Without :::, only a {1} shows that numbers in braces are not meant for a program.
+    """
+    size = options.number("--max-args")
+    has_positions = has_lists or (size and "1" in _POSITION.findall(" ".join(words)))
+    columns = min(size or 1, POSITIONS_MAX) if has_positions else 0
+    return Fields(columns, kind=RowKind.GROUP if size > 1 else RowKind.COLUMNS)
+
+
+def _grouped(values: Values, size: int) -> Values:
+    if size <= 1 or values.fields is None:
+        return values
+    if not values.is_grouped:
+        raise UsageError("--max-args needs one list of values, not several or a table")
+    flat = [value for (value,) in values.rows]
+    rest, columns = len(flat) % size, values.fields.columns
+    for position in map(int, _POSITION.findall(values.command)):
+        if 0 < rest < position <= columns:
+            raise UsageError(
+                f"the command uses {{{position}}}, but only {counted(rest, 'value')} "
+                "would be left for the last task"
+            )
+    return values._replace(rows=[flat[i : i + size] for i in range(0, len(flat), size)])
+
+
+def _check_needed_options(options: Options) -> None:
+    for option in PIECE_OPTIONS:
+        if option in options:
+            raise UsageError(f"{option} needs a file to cut. Add: --pipepart FILE")
     for option in TABLE_OPTIONS:
         if option in options and "--csv" not in options:
             raise UsageError(f"{option} describes a table. Give one with --csv FILE")
+
+
+async def _read_rows(call: Call, options: Options) -> Values:
+    words = options.words
+    _check_words_after_a_line(words)
+    _check_needed_options(options)
     end = next((i for i, word in enumerate(words) if word in LIST_MARKS), len(words))
     if end < len(words) or "--csv" in options:
         _check_one_source(options, words[:end], has_lists=end < len(words))
         if "--csv" in options:
             return await _from_table(call, options)
-        return await _from_lists(call, words[:end], words[end:], "-0" in options)
+        return await _from_lists(call, options, words[:end], words[end:])
     sources = []
     if "--" in words:
         end = words.index("--")
@@ -77,10 +140,13 @@ async def read_values(call: Call, options: Options) -> Values:
         sources.append(digest)
     check_count(len(values), "these values")
     values = await _without_copies(call, values)
-    command = join_words(words, Fields())
-    if re.search(r"(?<!\S)\{[1-9][./]*\}", " ".join(words)):
+    fields = _group_fields(options, words, has_lists=False)
+    command = join_words(words, fields)
+    if fields.columns:
+        command = await _checked_command(call, words, fields, ())
+    elif re.search(r"(?<!\S)\{[1-9][./]*\}", " ".join(words)):
         call.err("{1} is a placeholder only with ::: or --csv. Here, write {}")
-    return Values(command, Fields(), [(value,) for value in values], sources)
+    return Values(command, fields, [(value,) for value in values], sources)
 
 
 async def _without_copies(call: Call, values: list[str]) -> list[str]:
@@ -158,7 +224,7 @@ async def _decode(
     return result, sha256(data).hexdigest()
 
 
-async def _from_lists(call: Call, words: Row, rest: Row, uses_nul: bool) -> Values:
+async def _from_lists(call: Call, options: Options, words: Row, rest: Row) -> Values:
     """Read ::: lists. Every list multiplies the rows, but :::+ pairs with the last."""
     factors: list[list[Row]] = []
     sources = []
@@ -167,7 +233,7 @@ async def _from_lists(call: Call, words: Row, rest: Row, uses_nul: bool) -> Valu
         mark, items = rest[start], rest[start + 1 : end]
         lists = [items]
         if mark.startswith("::::"):
-            read = [await _from_file(call, path, uses_nul) for path in items]
+            read = [await _from_file(call, path, "-0" in options) for path in items]
             lists = [values for values, _ in read]
             sources += [digest for _, digest in read]
         if not items or not all(lists):
@@ -176,6 +242,8 @@ async def _from_lists(call: Call, words: Row, rest: Row, uses_nul: bool) -> Valu
             _add_factor(factors, values, is_paired=mark.endswith("+"))
     check_count(reduce(mul, map(len, factors)), "these lists")
     fields = Fields(sum(len(factor[0]) for factor in factors))
+    if fields.columns == 1:
+        fields = _group_fields(options, words, has_lists=True)
     command = await _checked_command(call, words, fields, ())
     return Values(
         command, fields, await call.in_thread(_combinations, factors), sources

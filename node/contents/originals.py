@@ -59,7 +59,7 @@ class Originals:
             if reference.owner:
                 self.sizes.setdefault(reference.owner, 0)
             else:
-                self._note_found(reference.digest, reference.size)
+                self._note_found(reference.digest, reference.content_bytes)
 
     def add_outline(self, digest: str, outline: ManifestOutline) -> None:
         """Keep the outline of a manifest. Raises OSError."""
@@ -119,6 +119,10 @@ class Originals:
 
     def locate(self, digest: str) -> tuple[str, os.stat_result]:
         """Return a content's file and its status. Raises FileChanged or OSError."""
+        reference, status = self._find(digest)
+        return reference.path, status
+
+    def _find(self, digest: str) -> tuple[Reference, os.stat_result]:
         references = self.references(digest)
         if not references and is_in_place(digest) and self.has(digest):
             raise self._changed(digest, digest)  # The table was damaged.
@@ -129,8 +133,8 @@ class Originals:
                 status = os.stat(reference.path)
                 if reference.describes(reference.path, status):
                     if not reference.owner:  # Its disk may have been plugged in again.
-                        self._note_found(digest, reference.size)
-                    return reference.path, status
+                        self._note_found(digest, reference.content_bytes)
+                    return reference, status
         raise self._changed(digest, references[-1].path)
 
     # --- reading ----------------------------------------------------------------------
@@ -159,18 +163,21 @@ class Originals:
         if outline is not None and outline.paths is not None:
             yield from self._manifest_pieces(digest, outline)
             return
-        path, status = self.locate(digest)
+        reference, _ = self._find(digest)
+        path = reference.path
         summary = None if is_in_place(digest) else sha256()
         with self.opened(digest) as (file, check):
-            while file.tell() < status.st_size:
-                with self._blaming(digest, path):
-                    piece = file.read(min(PIECE_BYTES, status.st_size - file.tell()))
-                check()
-                if not piece:
-                    raise self._changed(digest, path)
-                if summary is not None:
-                    summary.update(piece)
-                yield piece
+            for start, stop in reference.ranges:
+                file.seek(start)
+                while file.tell() < stop:
+                    with self._blaming(digest, path):
+                        piece = file.read(min(PIECE_BYTES, stop - file.tell()))
+                    check()
+                    if not piece:
+                        raise self._changed(digest, path)
+                    if summary is not None:
+                        summary.update(piece)
+                    yield piece
         if summary is not None and summary.hexdigest() != digest:
             raise self._changed(digest, path)
 

@@ -31,7 +31,8 @@ SETUP = """
     PRAGMA journal_size_limit = 500000;
     PRAGMA cache_size = -256;
     CREATE TABLE IF NOT EXISTS files (
-        digest, owner, path BLOB, size, modified_ns, changed_ns, inode, attributes);
+        digest, owner, path BLOB, size, modified_ns, changed_ns, inode, attributes,
+        header_bytes, start, stop);
     CREATE INDEX IF NOT EXISTS by_digest ON files (digest);
     CREATE INDEX IF NOT EXISTS by_owner ON files (owner) WHERE owner != '';
     CREATE INDEX IF NOT EXISTS by_time ON files (modified_ns, size);
@@ -51,6 +52,20 @@ class Reference(NamedTuple):
     changed_ns: int
     inode: int
     attributes: str  # a hash of all else that moves `changed_ns`
+    # If the content is only a piece: the file's first bytes, and then a later range.
+    header_bytes: int = 0
+    start: int = 0
+    stop: int = 0  # 0: it is the whole file
+
+    @property
+    def ranges(self) -> tuple[tuple[int, int], ...]:
+        """Where in the file the parts of the content start and stop."""
+        return (0, self.header_bytes), (self.start, self.stop or self.size)
+
+    @property
+    def content_bytes(self) -> int:
+        """The size of the content; `size` is that of the file."""
+        return sum(stop - start for start, stop in self.ranges)
 
     def describes(self, file: str | int, status: os.stat_result) -> bool:
         """Return whether a file with some status still has the content."""
@@ -109,7 +124,8 @@ class ReferenceTable:
         queries = (
             "SELECT DISTINCT owner, 0 FROM files WHERE owner != ''",
             "SELECT digest, size * (paths IS NOT NULL) FROM outlines",
-            "SELECT digest, size FROM files WHERE owner = ''",
+            "SELECT digest, size FROM files WHERE owner = '' AND NOT stop",
+            "SELECT digest, header_bytes + stop - start FROM files WHERE stop",
         )
         with self._transaction() as database:
             return dict(row for query in queries for row in database.execute(query))
@@ -121,7 +137,7 @@ class ReferenceTable:
                 key = digest, owner, os.fsencode(path)
                 same = "digest = ? AND +owner = ? AND path = ?"
                 database.execute("DELETE FROM files WHERE " + same, key)
-                insert = "INSERT INTO files VALUES (?, ?, ?, ?, ?, ?, ?, ?)"
+                insert = "INSERT INTO files VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
                 database.execute(insert, (*key, *look))
 
     def of(self, digest: str) -> list[Reference]:
@@ -133,8 +149,10 @@ class ReferenceTable:
         return self._select("owner = ? AND owner != ''", manifest)
 
     def like(self, status: os.stat_result) -> list[Reference]:
-        """Return the references with the size and modification time of a file."""
-        return self._select("size = ? AND modified_ns = ?", *_numbers(status)[:2])
+        """Return those to whole files with the size and modification time of one."""
+        return self._select(
+            "size = ? AND modified_ns = ? AND NOT stop", *_numbers(status)[:2]
+        )
 
     def _select(self, condition: str, *values: object) -> list[Reference]:
         with self._transaction() as database:

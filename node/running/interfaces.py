@@ -82,7 +82,7 @@ class Prepared(NamedTuple):
 
     directory: str  # absolute
     command: str
-    stdin: str = os.devnull  # a path
+    stdin: str | int = os.devnull  # a path, or a descriptor that its way keeps open
     variables: Mapping[str, str | None] = {}  # laid over the node's; None removes one
     umask: int | None = None  # None for the node's
     executables: Mapping[str, str] = {}  # what it may run or load, with digests

@@ -8,7 +8,8 @@ messages, not for a Python start.
 It must not import anything of Leoronic's: its source arrives over standard input.
 
 Standard input is a socket. A request is a 4-byte length and a marshalled tuple, sent
-with the descriptors for the task's stdout and stderr. Replies are lines:
+with the descriptors for the task's stdin (unless that is a path), stdout and stderr.
+Replies are lines:
 
     ready IS_REAPER         once, at the start
     refused REASON          bash could not be started
@@ -295,11 +296,11 @@ class Parent:
 
     def _receive(self) -> tuple[bytes, list[int]]:
         """Wait for a request; return it and its descriptors."""
-        space = socket.CMSG_SPACE(DESCRIPTORS.size)
+        space = socket.CMSG_SPACE(struct.calcsize("3i"))
         head, rights, _, _ = self._node.recvmsg(LENGTH.size, space)
         if not head:
             raise EOFError
-        fds = list(DESCRIPTORS.unpack(rights[0][2]))
+        fds = list(memoryview(rights[0][2]).cast("i"))
         for fd in fds:
             os.set_inheritable(fd, False)
         (size,), request = LENGTH.unpack(head), b""
@@ -321,7 +322,8 @@ class Parent:
         try:
             os.chdir(view[2] if view else directory)
             raise_limits(variables.pop(b"LEORONIC_LIMITS", None) or b"")
-            fds.insert(0, os.open(stdin, os.O_RDONLY))
+            if isinstance(stdin, str):
+                fds.insert(0, os.open(stdin, os.O_RDONLY))
             if hard == resource.RLIM_INFINITY or self._mark <= hard:
                 resource.setrlimit(RLIMIT_LOCKS, (self._mark, hard))
             environ = {**self._environ, **variables}

@@ -122,7 +122,8 @@ class Slot:
         self.quick_ends = []
         request = marshal.dumps((*fields, view, batch), MARSHAL_VERSION)
         request = LENGTH.pack(len(request)) + request
-        rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, DESCRIPTORS.pack(*outputs)
+        fds = [task.stdin, *outputs] if isinstance(task.stdin, int) else outputs
+        rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack(f"{len(fds)}i", *fds)
         self._unsent = request[self._socket.sendmsg([request], [rights]) :]
         if self._unsent:
             self._loop.watch(self._socket.fileno(), self.receive, self._send_rest)

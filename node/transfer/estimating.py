@@ -58,8 +58,8 @@ def introduce_in_place(contents: ContentStore, files: Sequence[Reference]) -> No
             shares[extension] = 1.0
             with suppress(OSError), contents.opened(each.digest) as file:
                 shares[extension] = _share_of_a_block(file, each.size)
-        size = round(each.size * shares.get(extension, 1.0))
-        if size < each.size:
+        size = round(each.content_bytes * shares.get(extension, 1.0))
+        if size < each.content_bytes:
             contents.on_estimated(each.digest, (Estimate(size, ""),))
 
 

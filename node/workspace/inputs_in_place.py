@@ -24,7 +24,21 @@ def name_in_place(node: str, path: str, status: os.stat_result) -> str:
     """Return what stands for the digest of a file on the node with a lasting id."""
     # Disks with coarse times, such as exFAT, number their files anew at each mount.
     inode = status.st_ino if status.st_ctime_ns % COARSE_NS else 0
-    facts = node, path, inode, status.st_size, status.st_mtime_ns, status.st_ctime_ns
+    times = status.st_mtime_ns, status.st_ctime_ns
+    return _name_of(node, path, inode, status.st_size, *times)
+
+
+def piece_of_file(
+    whole: Reference, header_bytes: int, start: int, stop: int
+) -> Reference:
+    """Return the reference to a piece of a file in place."""
+    digest = _name_of(whole.digest, header_bytes, start, stop)
+    return whole._replace(
+        digest=digest, header_bytes=header_bytes, start=start, stop=stop
+    )
+
+
+def _name_of(*facts: object) -> str:
     return IN_PLACE_PREFIX + digest_of(ascii(facts).encode())[len(IN_PLACE_PREFIX) :]
 
 
@@ -69,14 +83,23 @@ class InputsInPlace:
 
     def store(self) -> None:
         """Make the files contents of this node. Raises the store's OSError."""
-        contents = self._contents
         references = [self._references[p]._replace(owner=o) for p, o in self._owners]
-        listed = [each for each in references if not each.owner]
-        for each in listed:
-            contents.mark_used(each.digest, is_fresh=True)
-        contents.originals.add(references, is_synced=True)
-        introduce_in_place(contents, listed)
-        time.sleep(max(map(_unsettled_ns, references), default=0) / 1e9)
+        store_references(self._contents, references)
+        await_settled(references)
+
+
+def store_references(contents: ContentStore, references: list[Reference]) -> None:
+    """Let files stand for the inputs of an add. Raises the store's OSError."""
+    listed = [each for each in references if not each.owner]
+    for each in listed:
+        contents.mark_used(each.digest, is_fresh=True)
+    contents.originals.add(references, is_synced=True)
+    introduce_in_place(contents, listed)
+
+
+def await_settled(references: Iterable[Reference]) -> None:
+    """Wait until any further write to some files would show in their status."""
+    time.sleep(max(map(_unsettled_ns, references), default=0) / 1e9)
 
 
 def _unsettled_ns(reference: Reference) -> int:

@@ -165,7 +165,7 @@ class RunDirectory:
         """In the thread: make the workspace equal to a layout."""
         self.claim()
         given = self.record.needs.workspace
-        if given is not None and given.stdin:
+        if given is not None and given.stdin and not is_in_place(given.stdin):
             self.files.contents.restore(given.stdin)
         self.notes[:0], self._is_confined = layout.notes, layout.is_confined
         self.slot.workspace.build(layout, self.is_cancelled)

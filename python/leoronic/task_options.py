@@ -225,28 +225,52 @@ TASK_OPTIONS = (
         SHELL, OTHER, V1_2,
     ),
     TaskOption(
+        "--max-args N", "or -N N: give each task N values; {} is that many words",
+        ("map",), OTHER, V1_5, value=Integer(1, 1_000_000), also="-N",
+    ),
+    TaskOption(
+        "--halt", "after a failure, cancel the tasks that have not started",
+        ("map",), START, V1_5,
+    ),
+    TaskOption(
+        "--pipepart FILE", "one task for each piece of FILE, on its standard input",
+        ("map",), OTHER, V1_5,
+    ),
+    TaskOption(
+        "--block SIZE", "a piece ends with the first line beyond this size: 10M",
+        ("map",), OTHER, V1_5, value=Size(),
+    ),
+    TaskOption(
+        "--record-lines N", "cut only between records of N lines, as in FASTQ",
+        ("map",), OTHER, V1_5, value=Integer(1, 1_000_000_000),
+    ),
+    TaskOption(
+        "--record-start TEXT", "cut only before a line that begins so, as in FASTA",
+        ("map",), OTHER, V1_5,
+    ),
+    TaskOption(
         "--csv FILE", "one task for each row, with {column} or {1}, {2}",
         ("map",), OTHER, V1_2,
     ),
     TaskOption(
         "--separator C",
-        "its cells are separated by the character C, by tab, or by none",
+        "its cells are separated by C: a character, tab or none",
         ("map",), OTHER, V1_3,
     ),
     TaskOption(
-        "--header", "its first row names the columns",
+        "--header", "the first line names the columns, or begins every piece",
         ("map",), OTHER, V1_3,
     ),
     TaskOption(
-        "--no-header", "its first row has values, like the others",
+        "--no-header", "the first line has values, like the others",
         ("map",), OTHER, V1_3,
     ),
     TaskOption(
-        "-0", "values on standard input end with NUL, as from find -print0",
+        "-0", "values end with NUL, as from find -print0",
         ("map",), OTHER, V1_2, also="--null",
     ),
     TaskOption(
-        "--resume", "skip values that succeeded with the same command and inputs",
+        "--resume", "skip what succeeded with the same command and inputs",
         ("map",), OTHER, V1_2,
     ),
     TaskOption(
@@ -257,6 +281,12 @@ TASK_OPTIONS = (
         "--send", "each value names a file, which is sent along; {} is its copy",
         ("add_sweep",), OTHER, V1_0,
     ),
+    # GNU parallel's, for what a map does anyway or does not need.
+    TaskOption("--keep-order", "", ("map",), OTHER, V1_5, also="-k"),
+    TaskOption("--bar", "", ("map",), OTHER, V1_5),
+    TaskOption("--eta", "", ("map",), OTHER, V1_5),
+    TaskOption("--progress", "", ("map",), OTHER, V1_5),
+    TaskOption("--will-cite", "", ("map",), OTHER, V1_5),
     # For clients: where the results go, that each value is also its task's id, and
     # where a pool has put the inputs.
     TaskOption("--home DIRECTORY", "", SHELL, OTHER, V1_0),

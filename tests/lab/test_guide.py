@@ -110,6 +110,7 @@ def test_the_slips_of_a_newcomer(type_):
     assert "Type it again" in type_("leoronic run --after parts true", code=1)
     assert "was added, but" in type_("leoronic add --name next --after parts true")
     assert "leoronic retry" in type_("leoronic pause", "leoronic why next")
+    assert "ssh old2" in type_("leoronic run --on old2 bash", code=2)
     assert "name or tag old22" in type_("leoronic add --name next --on old22 true")
     assert "cancelled 2 tasks" in type_("leoronic cancel next", "leoronic resume")
 

@@ -11,7 +11,7 @@ import pytest
 from node.config import homes
 from tests.support import requires
 from tests.support.helpers import CHECKOUT, until
-from tests.support.manual_examples import GUIDE, fenced
+from tests.support.manual_examples import GUIDE, MORE_RECIPES, fenced
 from tests.support.nodes import PATIENCE_S, Member
 
 pytestmark = pytest.mark.slow
@@ -20,6 +20,7 @@ TITLES = list(GUIDE)
 RECIPES = TITLES[
     TITLES.index("Recipes") + 1 : TITLES.index("What happens to your files")
 ]
+RECIPES += MORE_RECIPES
 README = fenced("sh", (CHECKOUT / "README.md").read_text("utf-8"))
 
 
@@ -99,6 +100,30 @@ def test_video(bash):
     bash(recipe("Video"))
     probe = "ffprobe -show_entries stream=width,nb_frames -of csv=p=0 'a b.mp4'"
     assert bash(probe) == "32,3\n"
+
+
+def test_one_long_video(bash):
+    """Its frames refer across keyframes, and its last part has sound but no frame."""
+    requires.programs("ffmpeg")
+    film = "-f lavfi -i testsrc=d=120:r=7/3:s=32x32 -f lavfi -i sine=d=120.1:r=8000"
+    bash(f"ffmpeg {film} -g 24 -x264-params open-gop=1 long.mov")
+    bash(recipe("One long video"))
+    probe = "ffprobe -count_frames -show_entries stream=nb_read_frames,duration -of csv"
+    picture, sound = (row.split(",") for row in bash(probe + " long.mp4").split())
+    assert picture[2] == "280" and len(bash("ls parts").split()) == 3
+    assert round(float(picture[1])) == round(float(sound[1])) == 120
+
+
+def test_one_large_file(bash, folder):
+    (folder / "total.py").write_text(
+        "import csv, sys; print(sum(int(r['n']) for r in csv.DictReader(sys.stdin)))"
+    )
+    bash("seq -f 'GET / %g -' 10000 >access.log")
+    (folder / "sales.csv").write_text("n,note\n" + f"2,{'x' * 999}\n" * 11_000)
+    bash(recipe("One large file"))
+    assert (folder / "missing.log").read_text() == "GET / 404 -\n"
+    first, second = map(int, (folder / "totals.txt").read_text().split())
+    assert first + second == 22_000
 
 
 def test_a_library(bash):

@@ -4,8 +4,14 @@ import re
 
 from tests.support.helpers import CHECKOUT
 
-_SECTIONS = re.split(r"\n##+ ", (CHECKOUT / "docs/guide.md").read_text("utf-8"))
-GUIDE = dict(section.split("\n\n", 1) for section in _SECTIONS[1:])  # by heading
+
+def _by_heading(page):
+    sections = re.split(r"\n##+ ", (CHECKOUT / page).read_text("utf-8"))
+    return dict(section.split("\n\n", 1) for section in sections[1:])
+
+
+MORE_RECIPES = _by_heading("docs/recipes.md")
+GUIDE = {**_by_heading("docs/guide.md"), **MORE_RECIPES}
 # The terms of the reference, which the everyday path does without.
 JARGON = re.compile(
     r"\b(view|void|workspace|dummy|dummie|placeholder|trace|pack|stub|caller|submitter"

@@ -52,13 +52,7 @@ def test_every_function_with_help_has_a_row_in_the_table_of_verbs():
 
 @pytest.mark.parametrize(
     "word, guess",
-    [
-        ("ls", "get_queue"),
-        ("wiat", "wait"),
-        ("stopp", "stop"),
-        ("stpo", ""),
-        ("zz", ""),
-    ],
+    [("mpa", "map"), ("wiat", "wait"), ("stopp", "stop"), ("stpo", ""), ("zz", "")],
 )
 def test_a_mistyped_verb_gets_a_guess_but_never_a_careless_stop(word, guess):
     found = manual.nearest(word, list(manual.public_verbs()))
@@ -67,7 +61,7 @@ def test_a_mistyped_verb_gets_a_guess_but_never_a_careless_stop(word, guess):
 
 @pytest.mark.slow
 def test_an_unknown_verb_is_a_usage_error():
-    message = "leoronic: there is no command kill; did you mean: leoronic_del_task\n"
+    message = "leoronic: there is no command kill; did you mean: leoronic_cancel\n"
     assert offline("kill") == (2, "", message)
     assert offline("submit")[0] == offline("run", "map")[0] == 2
 

@@ -1,0 +1,99 @@
+"""Making the pieces of a file into inputs, on the machine that has the file.
+
+Each piece becomes a content in place (node/contents/references.py). So nothing is
+copied at the add, a worker is sent only the pieces of its tasks, and a change of the
+file is noticed like that of any file in place.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+import time
+from contextlib import closing
+from typing import Iterator, NamedTuple
+
+from commands.inputs.cutting import CutRules, Cutter
+from commands.port.call import Call
+from commands.port.errors import UsageError
+from commands.port.remote_work import Json, Replies, WorkSite
+from commands.port.wording import amount, quoted
+from leoronic.inputs.tree import real_path
+from node.contents.references import Reference, reference_to
+from node.workspace.inputs_in_place import (
+    await_settled,
+    name_in_place,
+    piece_of_file,
+    store_references,
+)
+from records.needs import File
+
+PIECES_MAX = 100_000  # Each has an entry in the inventory of every comrade.
+PROGRESS_S = 0.3
+
+
+class PieceRequest(NamedTuple):
+    """Which file to cut, and how."""
+
+    name: str  # as typed
+    path: str  # absolute
+    rules: CutRules
+    is_dry_run: bool
+
+
+async def pieces_for(call: Call, request: PieceRequest) -> list[File]:
+    """Have a file of the caller's cut, and return its pieces."""
+    with closing(Replies(call, call.ghost, cut_file, request)) as replies:
+        reply = await replies.next()
+        while isinstance(reply, str):
+            call.progress(reply)
+            reply = await replies.next()
+    warning, pieces = reply
+    if warning:
+        call.err(warning)
+    return [File(request.name, digest, size, 0o600) for digest, size in pieces]
+
+
+def cut_file(site: WorkSite, fields: Json) -> Iterator[Json]:
+    """A remote generator: yield lines of progress, then a warning and the pieces."""
+    name, path, rules, is_dry_run = PieceRequest(*fields)
+    pieces: list[Reference] = []
+    try:
+        whole = _reference_to_whole(site, real_path(path))
+        with open(whole.path, "rb") as file:
+            cutter = Cutter(file, name, whole.size, CutRules(*rules))
+            yield from _cut(cutter, whole, pieces)
+            if not whole.describes(file.fileno(), os.fstat(file.fileno())):
+                raise OSError("it changed while it was read. Wait until it is complete")
+    except OSError as error:
+        problem = error.strerror or str(error)
+        raise UsageError(f"cannot cut {quoted(name)}: {problem}") from None
+    if not is_dry_run:
+        store_references(site.contents, pieces)
+    yield cutter.warning(), [(piece.digest, piece.content_bytes) for piece in pieces]
+
+
+def _reference_to_whole(site: WorkSite, path: str) -> Reference:
+    status = os.stat(path)
+    if not stat.S_ISREG(status.st_mode):
+        raise OSError("it is not an ordinary file. Write the data to one first")
+    if site.is_protected(path):
+        raise OSError("it is one of Leoronic's own files")
+    whole = reference_to(path, status, name_in_place(site.lasting_id, path, status))
+    await_settled([whole])
+    return whole
+
+
+def _cut(cutter: Cutter, whole: Reference, pieces: list[Reference]) -> Iterator[str]:
+    """Fill a list with the pieces, and yield lines of progress meanwhile."""
+    refusal = cutter.refusal()
+    if refusal:
+        raise UsageError(refusal)
+    due = time.monotonic() + PROGRESS_S
+    for start, stop in cutter.pieces():
+        if len(pieces) == PIECES_MAX:
+            raise OSError(f"it makes over {PIECES_MAX:,} pieces. Give a larger --block")
+        pieces.append(piece_of_file(whole, cutter.header_bytes, start, stop))
+        if time.monotonic() >= due:
+            due = time.monotonic() + PROGRESS_S
+            yield f"finding the records: {amount(stop)} of {amount(whole.size)}"

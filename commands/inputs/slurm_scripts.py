@@ -1,0 +1,44 @@
+"""Saying what takes the place of a script's #SBATCH lines, which bash ignores. Pure."""
+
+from __future__ import annotations
+
+import re
+from typing import Mapping
+
+from commands.port.other_tools import Topic, find_counterpart
+from commands.port.wording import quoted
+
+DIRECTIVES_MAX = 10
+_DIRECTIVE = re.compile(r"(?m)^#SBATCH[ \t]+(--[\w-]+|-\w)[= \t]*(\S*)")
+_RANGE = re.compile(r"(\d+)-(\d+)(?::(\d+))?")
+# Spellings that the table has under another name, since ours take them.
+_SYNONYMS = {"-c": "--cpus-per-task", "-d": "--dependency", "--time": "-t"}
+
+
+def ignored_directives(command: str, texts: Mapping[str, str]) -> list[str]:
+    """Return warnings about the scripts that a command names, given their texts."""
+    if re.search(r"\bsbatch\b|SLURM_\w+=", command):  # The user has seen to it.
+        return []
+    warnings = []
+    for path, text in texts.items():
+        is_named = path in command and "#SBATCH" in text
+        for name, value in _DIRECTIVE.findall(text) if is_named else ():
+            advice = _advice(name, value.strip("'\""), path)
+            warnings.append(f"#SBATCH {name} in {quoted(path)} is ignored{advice}")
+    warnings.sort(
+        key=lambda text: "SLURM_ARRAY" in text
+    )  # The last line is read first.
+    return warnings[-DIRECTIVES_MAX:]
+
+
+def _advice(name: str, value: str, path: str) -> str:
+    row = find_counterpart(_SYNONYMS.get(name, name), value, Topic.SLURM)
+    if row is None:
+        return ""
+    numbers = _RANGE.sub(_as_braces, value.partition("%")[0]).replace(",", " ")
+    advice = row.advice_for(value).replace("{1..9}", numbers)
+    return "; " + advice.replace("job.sh", path)
+
+
+def _as_braces(found: re.Match[str]) -> str:
+    return "{%s}" % "..".join(filter(None, found.groups()))

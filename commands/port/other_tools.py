@@ -1,0 +1,197 @@
+"""What users of GNU parallel, xargs and Slurm type, and what to type here. Pure.
+
+Error messages, `leoronic help parallel` and docs/reference/other-tools.md are all made
+from COUNTERPARTS. A row must not cover a line that a release has accepted.
+"""
+
+from __future__ import annotations
+
+import re
+from enum import Enum
+from typing import Iterator, NamedTuple
+
+
+class Topic(Enum):
+    """The sections of the table, with their headings."""
+
+    PARALLEL = "Options of GNU parallel and xargs"
+    PLACEHOLDER = "Replacement strings"
+    SLURM = "Options of Slurm"
+    VERB = "Commands"
+
+
+class Counterpart(NamedTuple):
+    """One row. In `advice`, what is to be typed is in backquotes."""
+
+    topic: Topic
+    spellings: str  # separated by blanks
+    metavar: str  # for its value; "" if it takes none
+    advice: str
+    # If we have an option of the same name: the values that only theirs takes.
+    values: str = ".*"
+
+    @property
+    def term(self) -> str:
+        """How the table shows it."""
+        return f"{self.spellings.replace(' ', ', ')} {self.metavar}".rstrip()
+
+    def advice_for(self, value: str = "") -> str:
+        """Return the advice as plain text, with the user's value if that is simple."""
+        text = self.advice.replace("`", "")
+        simple = r"[1-9][0-9]*" if self.metavar == "N" else r"\w[\w./-]*"
+        if self.metavar.isupper() and re.fullmatch(simple, value):
+            return re.sub(rf"(?<= ){self.metavar}\b", value, text)
+        return text
+
+
+def _rows(topic: Topic, *rows: tuple[str, ...]) -> list[Counterpart]:
+    return [Counterpart(topic, *row) for row in rows]
+
+
+_NO_SIZE = r"(?:-*[A-Za-z]|\.*/).*"
+_ONE_FILE = "`--pipepart FILE 'COMMAND'`"
+# fmt: off
+COUNTERPARTS = (
+    *_rows(
+        Topic.PARALLEL,
+        ("-j -P --jobs --max-procs", "N",
+         "write `--at-most N`, or nothing to use all cores"),
+        ("-n", "N", "write `--max-args N`", r"\d+"),
+        ("-L -l --max-lines --max-replace-args", "N",
+         "write `--max-args N`; with `--pipepart`, `--record-lines N`"),
+        ("-N -n --max-args", "0", "to ignore the value, write `'COMMAND # {}'`", "0"),
+        ("-X --xargs", "", "say how many values a task gets: `--max-args 100`"),
+        ("-m", "", "for several values, write `--max-args 100`; MEMORY is `-m 2G`",
+         _NO_SIZE),
+        ("-I", "TEXT", "not needed: write `{}` for the value"),
+        ("-i{} --replace", "", "not needed: write `{}` for the value"),
+        ("-a --arg-file", "FILE", "write `'COMMAND' :::: FILE`"),
+        ("--delimiter", "C", "give one value on each line, or use `-0`"),
+        ("-d", "C", "give one value on each line, or use `-0`; STORAGE is `-d 2G`",
+         r"\W|\\.+"),
+        ("--link --xapply", "", "write `:::+` before each further list"),
+        ("-C --colsep", "C", "write `--csv FILE --separator C`; FILE may be `-`"),
+        ("--header", ":", "write `--header` alone, with `--csv` or `--pipepart`",
+         r":|\d+"),
+        ("--pipe --spreadstdin --round-robin", "",
+         f"put the data into a file, and write {_ONE_FILE}"),
+        ("--pipepart", "-a FILE", f"the file comes next: {_ONE_FILE}", "-.+"),
+        ("--pipe-part", "", f"write {_ONE_FILE}"),
+        ("--block-size", "SIZE", "write `--block SIZE`"),
+        ("--block", "-1", "not needed: the file's size decides", r"-\d+"),
+        ("--recstart", "TEXT", "write `--record-start TEXT`"),
+        ("--recend", "TEXT", "use `--record-start` or `--record-lines`"),
+        ("--cat --fifo", "", "with `--pipepart`, name the piece as `/dev/stdin`"),
+        ("--halt", "WHEN", "write `--halt` alone; running tasks then finish",
+         r"(now|soon)(,.*)?|never|-?\d+%?"),
+        ("--halt-on-error", "WHEN", "write `--halt` alone"),
+        ("--joblog", "FILE",
+         "not needed, even for `--resume`. For a log: `leoronic_get_queue --csv`"),
+        ("--resume-failed --retry-failed", "",
+         "write `--resume`, or type: `leoronic_retry JOB`"),
+        ("--tag", "", "print the value in the command: `'echo {}; COMMAND {}'`"),
+        ("--tagstring", "TEXT", "print it in the command: `'echo {}; COMMAND {}'`"),
+        ("--files", "", "redirect in the command: `'COMMAND {} >{#}.out'`"),
+        ("-u --ungroup --lb --line-buffer --linebuffer --group", "",
+         "leave it out: outputs keep their order, and the first is live"),
+        ("-t -v -p --verbose --interactive --dryrun", "",
+         "to see the commands, write `--dry-run`"),
+        ("-q --quote", "", "not needed: several words are quoted, one is a line"),
+        ("-r --no-run-if-empty", "", "not needed: blank lines are skipped"),
+        ("--shuf", "", "write: `shuf FILE | leoronic_map 'COMMAND'`"),
+        ("--delay", "T", "there is none; to spare a server, write `--at-most 1`"),
+        ("--memfree --memsuspend", "SIZE", "write `-m SIZE`"),
+        ("--load", "LOAD", "not needed: each core gets one task"),
+        ("--nice", "N", "write `'nice -n N COMMAND'`, or set LEORONIC_NICE for a node"),
+        ("-S --sshlogin --slf --sshloginfile", "HOSTS",
+         "not needed after `leoronic_join USER@HOST`; `--on NODE` picks one"),
+        ("--onall --nonall --all", "", "type: `leoronic_run --everywhere 'COMMAND'`"),
+        ("--trc --return --transferfile --tf --basefile --bf", "FILE",
+         "not needed: files are sent, and results come back"),
+        ("--transfer --cleanup", "", "not needed: files are sent, and removed again"),
+        ("--wd --workdir --chdir -D", "DIR", "`cd` first: tasks run in your directory"),
+        ("--tmpdir", "DIR", "not needed: each node keeps its tasks' outputs"),
+        ("--bg --semaphore", "", "write `--no-wait`, or use `leoronic_add`"),
+        ("--plus", "", "use bash: `'x={}; COMMAND \"${x%.tar.gz}\"'`"),
+        ("--gnu --citation --no-notice", "", "not needed"),
+    ),
+    *_rows(
+        Topic.PLACEHOLDER,
+        ("{%}", "", "use the task's number `{#}`; for a GPU of its own, `--needs gpu`",
+         r"\{%\}"),
+        ("{=...=} {..} {+.} {##}", "",
+         "use bash: `'x={}; COMMAND \"${x%.tar.gz}\"'`",
+         r"\{\d*=.{1,200}?=\}|\{(/?\.\.\.?|\+[./]+|##)\}"),
+    ),
+    *_rows(
+        Topic.SLURM,
+        ("--array -a", "1-9",
+         "type: `leoronic_map 'SLURM_ARRAY_TASK_ID={} bash job.sh' -- {1..9}`",
+         r"[\d,:%-]*"),
+        ("--mem --mem-per-cpu --memory", "SIZE", "write `-m SIZE`, with a unit"),
+        ("--cpus-per-task --cpus --cores", "N", "write `-c N`"),
+        ("--tmp", "SIZE", "write `-d SIZE`, with a unit"),
+        ("--gres --gpus -G", "GPUS", "write `--needs gpu`"),
+        ("--exclusive", "", "write `--alone`"),
+        ("--time", "H:M:S", "write `--timeout 1h30m`", r"\d+[:-].*"),
+        ("-t", "T", "write `--timeout 1h30m`", r"\d.*"),
+        ("--job-name -J", "NAME", "write `--name NAME`"),
+        ("--nodelist -w --partition -p --constraint -C", "WHERE",
+         "write `--on NODE` or `--on TAG`"),
+        ("--nodes -N --ntasks", "N",
+         "a task has one machine; see `-c`, `--everywhere` and `leoronic_map`"),
+        ("-n", "N", "for cores, write `-c N`; for several tasks, use `leoronic_map`",
+         r"\d+"),
+        ("--dependency", "afterok:ID", "write `--after ID`"),
+        ("--begin", "TIME", "write `--at 22:00`"),
+        ("--output -o --error -e", "FILE",
+         "redirect in the command, or type later: `leoronic_logs JOB`"),
+        ("--export", "NAMES", "not needed for exported variables; or `--env NAME=V`"),
+        ("--mail-type --mail-user", "TEXT", "write `--notify 'COMMAND'`"),
+        ("--wrap", "", "not needed: `leoronic_add 'COMMAND'`"),
+        ("--wait -W", "", "`leoronic_run` waits"),
+        ("--pty", "", "tasks have no terminal; for a shell, use `ssh`"),
+        ("--account -A --qos", "NAME", "not needed: jobs take turns"),
+    ),
+    *_rows(
+        Topic.VERB,
+        ("parallel xargs foreach each", "", "`leoronic_map`"),
+        ("srun exec", "", "`leoronic_run`"),
+        ("submit sbatch qsub bsub sem", "", "`leoronic_add`"),
+        ("pdsh pssh clush", "", "`leoronic_run --everywhere`"),
+        ("ls list ps queue squeue qstat", "", "`leoronic_get_queue`"),
+        ("history sacct joblog", "", "`leoronic_jobs --all`"),
+        ("scontrol sstat show info inspect", "", "`leoronic_why`"),
+        ("cat log output", "", "`leoronic_logs`"),
+        ("follow tail attach sattach", "", "`leoronic_logs --follow`"),
+        ("watch monitor progress", "", "`leoronic_top`"),
+        ("del delete kill rm abort scancel qdel", "", "`leoronic_cancel`"),
+        ("requeue rerun resubmit", "", "`leoronic_retry`"),
+        ("sinfo hosts machines workers", "", "`leoronic_nodes`"),
+        ("start up init daemon background", "", "`leoronic --background`"),
+        ("restart", "", "`leoronic_stop; leoronic --background`"),
+        ("settings", "", "`leoronic_config`"),
+        ("remove", "", "`leoronic_leave`"),
+        ("usb stick", "", "`leoronic_boot_image`"),
+    ),
+)
+# fmt: on
+
+
+def find_counterpart(spelling: str, value: str, *topics: Topic) -> Counterpart | None:
+    """Return the row for a word and its value, from the first topic with one."""
+    for topic in topics:
+        for row in reversed(COUNTERPARTS):  # A special case follows its general one.
+            if row.topic is topic and spelling in row.spellings.split():
+                if re.fullmatch(row.values, value, re.DOTALL):
+                    return row
+    return None
+
+
+def about_placeholders(command: str) -> Iterator[str]:
+    """Yield a warning for each kind of replacement string that a map does not have."""
+    for row in COUNTERPARTS:
+        if row.topic is Topic.PLACEHOLDER:
+            found = re.search(rf"(?<![$\\])(?:{row.values})", command)
+            if found:
+                yield f"{found[0]} is left as text; {row.advice_for()}"

@@ -1,0 +1,90 @@
+"""--pipepart: a map whose tasks have no values, but each a piece of one file."""
+
+from __future__ import annotations
+
+import os
+import re
+from typing import Sequence
+
+from commands.adding.options import Options
+from commands.bash.placeholders import Fields, RowKind, join_words
+from commands.inputs.cutting import CutRules
+from commands.inputs.file_pieces import PieceRequest, pieces_for
+from commands.port.call import Call
+from commands.port.errors import UsageError, invalid_argument
+from commands.port.wording import counted, quoted
+from commands.submit.values import LIST_MARKS, Values
+from conditions import ConditionKind
+from records.record import NewTask
+
+_EXCLUDED = {
+    "--max-args": "For N lines in each piece, write: --record-lines N --block 1",
+    "--csv": "Give only one",
+    "--separator": "Pieces are cut between lines",
+    "-0": "Pieces are cut between lines",
+    "-i": "Standard input is the piece",
+    "-n": "Standard input is the piece",
+}
+# The node would open its own descriptor, not the shell's.
+_STREAM = re.compile(r"-|/+(?:dev/(?:stdin|fd/.*)|proc/self/.*)")
+_VALUE = re.compile(r"(?<![^\s<>/'])\{[./]{0,2}\}")
+
+
+async def read_pieces(call: Call, options: Options) -> Values:
+    """Return the command, and a row for each piece of the file."""
+    name = options.get("--pipepart")
+    _check(options)
+    if not name or _STREAM.fullmatch(os.path.normpath(name)):
+        raise invalid_argument("--pipepart", name, "Write the data to a file first")
+    if "--after" in options or ConditionKind.AFTER.verb in " ".join(
+        options.all("--if")
+    ):
+        raise UsageError(
+            "--pipepart cuts the file as it is now, so it cannot take --after. "
+            "First wait for the other job, with: leoronic_wait"
+        )
+    fields = Fields(kind=RowKind.NONE)
+    command = join_words(options.words, fields)
+    if _VALUE.search(command) and not re.search(r"xargs|-exec", command):
+        call.err(
+            "{} is left as text: the piece is on standard input, and {#} is its number"
+        )
+    request = PieceRequest(
+        name, call.path(name), _rules(options), "--dry-run" in options
+    )
+    pieces = await pieces_for(call, request)
+    return Values(command, fields, [()] * len(pieces), pieces=pieces)
+
+
+def announce_pieces(call: Call, tasks: Sequence[NewTask]) -> None:
+    """Say how the file of some tasks is cut, if they have one."""
+    piece = tasks[0].needs.piece
+    if piece is not None:
+        call.err(
+            f"reads {quoted(piece.name)} in {counted(len(tasks), 'piece')}; "
+            "leave it alone until the job ends"
+        )
+
+
+def _check(options: Options) -> None:
+    for option, remedy in _EXCLUDED.items():
+        if option in options:
+            raise UsageError(f"--pipepart does not work with {option}. {remedy}")
+    if not {"--", *LIST_MARKS}.isdisjoint(options.words):
+        raise UsageError(
+            "--pipepart takes one file and no values. "
+            "Write: leoronic_map --pipepart FILE 'COMMAND'"
+        )
+    for pair in ("--record-lines", "--record-start"), ("--header", "--no-header"):
+        if all(option in options for option in pair):
+            raise UsageError("give only one of %s and %s" % pair)
+
+
+def _rules(options: Options) -> CutRules:
+    block, start = options.number("--block"), options.get("--record-start")
+    if "--block" in options and not block:
+        raise invalid_argument("--block", options.get("--block"), "Write 64K or 10M")
+    if "--record-start" in options and (not start or "\n" in start):
+        raise invalid_argument("--record-start", start, "Write how a line begins")
+    lines = options.number("--record-lines") or 1
+    return CutRules(block, lines, start, "--header" in options)

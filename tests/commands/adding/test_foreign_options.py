@@ -1,0 +1,157 @@
+"""What users of other tools type either works, or is answered with what to type."""
+
+import re
+import shlex
+
+import pytest
+
+from commands.adding import option_parser
+from commands.adding.foreign_options import advice_on_options
+from commands.inputs.slurm_scripts import ignored_directives
+from commands.port import other_tools
+from commands.port.errors import UsageError
+from commands.programs import help as manual
+from commands.programs import other_tools_page
+from leoronic.task_options import TASK_OPTIONS, V1_5
+from records.ways import Way
+from tests.support.every_way import in_ways
+from tests.support.helpers import CHECKOUT
+from tests.support.offline_comrade import OfflineComrade
+
+REFUSED = {
+    "map -j4": "--at-most 4",
+    "map -0P 4": "--at-most 4",
+    "map -j 50%": "--at-most N",
+    "map -I{}": "not needed",
+    "map -i{}": "not needed",
+    "map -X": "--max-args",
+    "map -m": "--max-args",
+    "map -n 2": "--max-args 2",
+    "map -rn10": "--max-args 10",
+    "map -N0": "# {}",
+    "map --pipe": "--pipepart FILE",
+    "map --pipepart -a f --recstart '>'": "--record-start",
+    "map --colsep ,": "--separator",
+    "map --joblog log": "not needed",
+    "map --halt now,fail=1": "--halt alone",
+    "map --halt=soon,fail=20%": "--halt alone",
+    "map --block 1M": "--pipepart",
+    "map --onall": "--everywhere",
+    "map --everywhere": "leoronic_run",
+    "map -N2 echo {1} {2} :::": "only 1 value",
+    "map -N2 echo ::: 1 :::": "one list",
+    "map :::": "bash -c {}",
+    "run --all": "--everywhere",
+    "run --mem=2G": "-m 2G",
+    "run -n 4": "-c 4",
+    "add --array=1-9": "leoronic_map",
+    "add --time 1:00:00": "--timeout",
+    "run --on all": "--everywhere",
+    "run --on old2,old3": "add_tag",
+    "run --on old[2-3]": "add_tag",
+}
+
+
+@pytest.mark.parametrize("line", REFUSED)
+def test_the_error_names_the_counterpart(line):
+    comrade = OfflineComrade()
+    answer = comrade.ask(*shlex.split(line), "true")
+    assert answer.code == 2 and not comrade.core.queue.records.live
+    assert REFUSED[line] in "".join(answer.err)
+
+
+def test_all_foreign_options_are_named_at_once_and_none_of_the_commands():
+    words = "-j 4 -k --tag --name -X --joblog=log make -P4".split()
+    named = [text.split()[1] for text in advice_on_options("map", words)]
+    assert named == ["-j", "--tag", "--joblog"]
+
+
+@pytest.mark.parametrize("verb", ["run", "map", "add", "submit"])
+def test_no_released_option_or_abbreviation_is_taken_for_another_tools(verb):
+    spellings = {o.spelling[:n] for o in TASK_OPTIONS for n in range(2, 20)} - {"--"}
+    for spelling in spellings:
+        option = option_parser.meaning_of(verb, spelling)
+        if option and option.since < V1_5:
+            for value in ("2", "1.5G", "10m") if option.metavar else ("{}", "7z"):
+                assert not list(advice_on_options(verb, [spelling, value, "true"]))
+
+
+@pytest.mark.parametrize(
+    "line, commands",
+    [
+        ("-k --keep-order --bar --eta --progress --will-cite echo ::: a", ["echo a"]),
+        ("-N2 mv {2} {1.} -- a.x b c.x d", ["mv b a", "mv d c"]),
+        ("-N2 grep -E x{2} -- a b c", ["grep -E 'x{2}' a b", "grep -E 'x{2}' c"]),
+        ("-N1 'cat >{}' -- a", ["cat >a"]),
+        ("'date # {}' -- a", ["date # {}"]),
+    ],
+)
+def test_lines_of_gnu_parallel_that_work(line, commands):
+    answer = OfflineComrade().ask("map", "--dry-run", "--no-send", *shlex.split(line))
+    assert (answer.code, answer.lines) == (0, commands), answer.err
+
+
+def test_other_replacement_strings_are_reported():
+    found = other_tools.about_placeholders("a {%} {= s/a/b/ =} ${%} {1..3} '{a=1}'")
+    assert [text.split(" is ")[0] for text in found] == ["{%}", "{= s/a/b/ =}"]
+
+
+@pytest.mark.parametrize(
+    "word, advice",
+    [
+        ("submit", "leoronic_add"),
+        ("follow", "leoronic_logs --follow"),
+        ("history", "leoronic_jobs --all"),
+        ("sinfo", "leoronic_nodes"),
+        ("parallel", "leoronic_map"),
+        ("gzip", "leoronic_map"),
+        ("install", "leoronic --install"),
+        ("sprio", "leoronic_help"),
+        ("harvest", "leoronic_help"),
+    ],
+)
+def test_an_unknown_verb_gets_the_one_that_does_it_or_no_guess(word, advice):
+    with pytest.raises(UsageError, match=advice + "$"):
+        manual._answer(["--unknown", word])
+
+
+def test_the_page_is_up_to_date_and_advises_only_what_exists():
+    page = (CHECKOUT / "docs/reference/other-tools.md").read_text().splitlines()
+    assert page == list(other_tools_page.as_markdown()), page[0]
+    assert max(map(len, other_tools_page.as_text("leoronic ", 79))) < 80
+    advice = " ".join(row.advice for row in other_tools.COUNTERPARTS)
+    ours = {option.spelling for option in TASK_OPTIONS}
+    assert set(re.findall(r"`(-[\w-]+)", advice)) <= ours
+
+
+def test_the_help_of_map_has_the_common_options():
+    text = OfflineComrade().ask("map", "--help").out.decode()
+    assert all(f"\n{name} " in text for name in ("--at-most", "-m", "--dry-run"))
+
+
+def test_directives_are_translated_unless_the_line_sees_to_them():
+    texts = {"j": "#SBATCH -a 0-9:3,20%2\n#SBATCH -c4\n#SBATCH --x\n##SBATCH --mem=1G"}
+    cores, unknown, array = ignored_directives("bash j", texts)
+    assert cores.endswith("-c 4") and unknown.endswith("is ignored")
+    assert array.endswith("bash j' -- {0..9..3} 20")
+    assert not ignored_directives("sbatch j", texts)
+
+
+@in_ways(Way.FULL)
+def test_slips_in_a_real_shell(caller):
+    (caller.folder / "job.sh").write_text(
+        "#SBATCH --array=2-3\necho $SLURM_ARRAY_TASK_ID"
+    )
+    assert "bash job.sh" in caller.sh("leoronic add job.sh")[2]
+    advice = re.search("type: (.*)", caller.sh("leoronic run bash job.sh")[2])[1]
+    code, out, err = caller.sh(advice)
+    assert (code, out) == (0, "2\n3\n") and "SBATCH" not in err
+
+    code, _, err = caller.sh("leoronic map echo {} >{}.gz -- a")
+    assert code == 0 and "outside the quotes" in err
+    assert caller.sh("leoronic map echo {} >all.gz -- a") == (0, "", "")
+
+    here, there = caller.node.address, caller.worker.address
+    code, _, err = caller.sh(f"leoronic run --on {here} --on {there} true")
+    assert code == 2 and "add_tag" in err
+    caller.check(f"leoronic add --on old9 true; leoronic add --on {here} --on gpu true")
