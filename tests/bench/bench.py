@@ -35,6 +35,7 @@ from tests.bench import (
     laptop_pools,
     last_task,
     library,
+    pieces,
     pools,
     views,
     work,
@@ -553,6 +554,7 @@ def main():
         "last_task",
         "builds",
         "classroom",
+        "pieces",
     ]
     choices = [[], *BENCHES, *work.WORKS, *long_ones]
     parser.add_argument("names", nargs="*", choices=choices, default=[])
@@ -581,7 +583,16 @@ def main():
     if "views" in names:
         print()
         views.measure(options.rounds)
-    for module in laptop, laptop_pools, growth, library, last_task, builds, classroom:
+    for module in (
+        laptop,
+        laptop_pools,
+        growth,
+        library,
+        last_task,
+        builds,
+        classroom,
+        pieces,
+    ):
         if module.__name__.rpartition(".")[2] in names:
             print()
             module.measure()
