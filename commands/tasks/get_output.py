@@ -23,12 +23,15 @@ async def get_output(call: Call) -> int:
     job, the outputs follow each other in the order of its tasks. If an output
     or a part of one is gone, it prints the rest, names those tasks and returns 1.
 
-    --stderr   print its standard error instead of its standard output
+    --stderr   print its standard error instead of its standard output. After
+               `map ... 2>&1` the two are one, which only a terminal is shown
     --follow   keep printing until the task has finished
     """
     options, words = call.parse(1, 1, "stderr", "follow")
-    streams = printing.STDERR_AS_DATA if "stderr" in options else printing.STDOUT
     records = await lookup.select(call, words[0])
+    streams = (
+        await _errors_of(call, records) if "stderr" in options else printing.STDOUT
+    )
     if "follow" in options:
         code = await _print_to_the_end(call, records, streams)
     else:
@@ -46,10 +49,49 @@ async def get_output(call: Call) -> int:
             code = 1
         await call.checkpoint()
     if only_errors and "stderr" not in options:
-        name = records[0].label.name if len(records) > 1 else records[0].shown
         what = f"{counted(only_errors)} wrote only to standard error"
-        call.err(f"{what}. See: leoronic_get_output --stderr {name}")
+        call.err(f"{what}. See: leoronic_get_output --stderr {_name_of(records)}")
+    if "stderr" in options and code == 0 and call.width:
+        await _explain_silence(call, records)
     return code
+
+
+async def _errors_of(call: Call, records: TaskList) -> Streams:
+    """Return the streams with the tasks' errors, and say so if they were merged.
+
+    A script that reads both streams must not get the same bytes twice.
+    """
+    merged = 0
+    for record in records:
+        merged += record.needs.merges_output
+        await call.checkpoint()
+    if merged == len(records) and call.width:
+        call.err("2>&1 has merged the errors with the output, so both are shown")
+        return printing.STDOUT
+    if merged and call.caller.is_terminal(2):
+        what = f"2>&1 has merged the errors of {counted(merged)} with the output"
+        call.err(f"{what}. See: leoronic_get_output {_name_of(records)}")
+    return printing.STDERR_AS_DATA
+
+
+async def _explain_silence(call: Call, records: TaskList) -> None:
+    """Say that there were no errors to show, and where those before a retry are."""
+    if len(records) == 1 and records[0].root != records[0].key:
+        first = call.core.queue.records.get(records[0].root)
+        if first is not None:
+            command = f"leoronic_get_output --stderr {first.shown}"
+            call.err(f"this task is a retry. For the first try: {command}")
+    for record in records:
+        run = reasons.detail(printing.newest(call.core, record))
+        is_silent = "exit" in run and not run.get("err", NO_CONTENT).size
+        if record.needs.merges_output or not is_silent:
+            return
+        await call.checkpoint()
+    call.err(f"{_name_of(records)} wrote nothing to standard error")
+
+
+def _name_of(records: TaskList) -> str:
+    return records[0].label.name if len(records) > 1 else records[0].shown
 
 
 async def _print_to_the_end(call: Call, records: TaskList, streams: Streams) -> int:

@@ -75,3 +75,26 @@ def test_an_output_that_was_lost_with_its_node_is_reported(comrade):
     client = comrade.client("get_output", "1-b")
     comrade.advance(10)
     assert client.answer.code == 1 and "Try again later" in client.answer.err[0]
+
+
+@pytest.mark.parametrize("follow", [[], ["--follow"]])
+def test_a_terminal_is_shown_errors_that_were_merged_with_the_output(comrade, follow):
+    line = "map --no-send --name pears grep -- b.txt".split()
+    comrade.client(*line, cwd=str(comrade.directory), tty="m")
+    comrade.advance(2)
+    comrade.outputs["a"] = b"no pear\n"
+    comrade.end(comrade.records()[0].key, 1, out=(8, "a"))
+    words = "get_output", "--stderr", *follow, "pears[b.txt]"
+    assert comrade.ask(*words, tty="12").out == b"no pear\n"
+    piped = comrade.ask(*words, tty="2")
+    assert piped.out == b"" and "2>&1 has merged" in piped.err[0]
+    assert comrade.ask(*words)[:2] == (0, b"")
+
+
+def test_a_terminal_is_told_where_the_errors_before_a_retry_are(comrade):
+    first = comrade.add()
+    comrade.end(first, 1)
+    (retry,) = comrade.ask("retry", first).lines
+    comrade.end(retry)
+    said = " ".join(comrade.ask("get_output", "--stderr", retry, tty="12").err)
+    assert f"--stderr {first} " in said and "wrote nothing" in said
