@@ -32,8 +32,11 @@ def say(text: str) -> None:
     with contextlib.suppress(OSError):
         _, writable, _ = select.select((), (2,), (), 0)
         if writable:
-            text = advice.in_message(text, SPELLING)
-            print(MESSAGE_MARK + harmless(text), file=sys.stderr, flush=True)
+            width = os.get_terminal_size(2).columns if os.isatty(2) else 0
+            text = advice.in_message(
+                MESSAGE_MARK + harmless(text), printable(SPELLING), width
+            )
+            print(text, file=sys.stderr, flush=True)
 
 
 def show(text: str) -> int:

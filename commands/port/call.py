@@ -20,7 +20,7 @@ from commands.port import usage
 from commands.port.bookmark import Bookmark
 from commands.port.caller import Caller
 from commands.port.channel import BUFFER_BYTES, Channel
-from commands.port.columns import cut
+from commands.port.columns import cut, width_of
 from commands.port.errors import UsageError
 from commands.port.role import Role
 from commands.port.wording import quoted
@@ -39,6 +39,7 @@ MESSAGE_CHARS_MAX = 1000
 LINE_BYTES_MAX = 200  # bash reads a line byte by byte
 _LINE = re.compile(rb"[\t -~]*\n")
 SHELLS_MAX = 100  # for which unwaited tasks are remembered
+TOLD_MAX = 1000  # facts that are not repeated; beyond that, the oldest may be
 UNWAITED_MAX = 100000  # tasks of one shell; beyond that, purged ones are dropped
 
 
@@ -52,6 +53,7 @@ class CallContext:
         self.stopped = Event(role.loop.timers)  # this node has stopped
         # When calls have listed the directories of their tasks; 0 until that is known.
         self.listed_ns: WeakKeyDictionary[Call, list[int]] = WeakKeyDictionary()
+        self.told: dict[tuple[str, str, str], None] = {}  # by ghost, shell and fact
         self._unwaited: dict[str, set[str]] = {}
 
     def added_by(self, shell: str) -> set[str]:
@@ -151,9 +153,24 @@ class Call:
         for line in self._respeller.output(printable(text), self.width).split("\n"):
             self.put("L", line)
 
+    def height_of(self, text: str) -> int:
+        """Return how many rows of the terminal `line` fills with a text."""
+        lines = self._respeller.output(printable(text), self.width).split("\n")
+        return sum(-(-width_of(line) // self.width) for line in lines)
+
+    def is_news(self, fact: str) -> bool:
+        """Return whether the caller's shell has yet to be told a fact, and note it."""
+        told, key = self.control.told, (self.ghost, self.caller.shell, fact)
+        if key in told and self.caller.shell:
+            return False
+        told[key] = None
+        if len(told) > TOLD_MAX:
+            del told[next(iter(told))]
+        return True
+
     def err(self, text: str) -> None:
         """Print a message on stderr."""
-        width = self.caller.columns if self.caller.is_terminal(2) else 0
+        width = self.caller.message_width
         text = self.reword(text)
         for line in self._respeller.message(_message(text), width) if text else ():
             self.put("E", line)
@@ -200,8 +217,10 @@ class Call:
     def on_interrupt(self, text: str) -> None:
         """Give the client a message to print after Ctrl-C. An empty text removes it."""
         if self.caller.can_ask:
-            (note,) = self._respeller.message(_message(text) if text else "")
-            self._outbox.put_line("N", note)
+            width = self.caller.message_width
+            self._outbox.put_line(
+                "N", text and self._respeller.padded(_message(text), width)
+            )
 
     @property
     def is_over(self) -> bool:

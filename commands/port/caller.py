@@ -31,7 +31,7 @@ from commands.port.channel import Inbox, UnsentAnswer
 from commands.port.errors import UsageError, invalid_argument
 from commands.port.respelling import Respeller
 from commands.port.wording import amount, quoted
-from node.terminal import printable
+from node.terminal import MESSAGE_MARK, printable
 from records.needs import COMMAND_BYTES_MAX
 
 MARK_BYTES = 16
@@ -97,6 +97,11 @@ class Caller:
     def is_terminal(self, descriptor: int) -> bool:
         """Say whether stdin (0), stdout (1) or stderr (2) is a terminal."""
         return str(descriptor) in self._terminals
+
+    @property
+    def message_width(self) -> int:
+        """The columns of stderr, or 0 if that is not a terminal."""
+        return self.columns if self.is_terminal(2) else 0
 
     @property
     def can_ask(self) -> bool:
@@ -169,8 +174,9 @@ class Caller:
 
     async def confirm(self, question: str) -> bool:
         """Ask a yes-or-no question. Anything but "y" or "yes" means no."""
-        (question,) = self.respeller.message(printable(question))
-        reply = self._ask("Q", question + " [y/N]", "the answer")
+        line = f"{MESSAGE_MARK}{printable(question)} [y/N]"  # as the client shows it
+        line = self.respeller.padded(line, self.message_width)
+        reply = self._ask("Q", line[len(MESSAGE_MARK) :], "the answer")
         typed = await _text_of(reply, TYPED_BYTES_MAX) or ""
         return typed.strip().lower() in ("y", "yes")
 

@@ -50,16 +50,13 @@ class Respeller:
         ]
 
     def message(self, line: str, width: int = 0) -> list[str]:
-        """Respell a line. If only that makes it too wide, the advice gets its own."""
-        return self._broken(line, self._find(line), width)
+        """Respell a line, and wrap it if there is a width."""
+        return advice.wrap(line, self._find(line), self.spelling, width, width_of)
 
-    def _broken(self, line: str, names: list[Match[str]], width: int) -> list[str]:
-        spelled = advice.replace(line, names, self.spelling)
-        if names and width_of(line) <= width < width_of(spelled):
-            head = line[: names[0].start()]
-            if head.strip():
-                return [head.rstrip(), GAP + spelled[len(head) :]]
-        return [spelled]
+    def padded(self, line: str, width: int) -> str:
+        """Like `message`, where the protocol has one line: spaces fill up each row."""
+        *rows, last = self.message(line, width)
+        return "".join(row + " " * (-width_of(row) % width) for row in rows) + last
 
     def redrawn(self, line: str, width: int) -> str:
         """Respell a line that must not wrap. Half a command would be of no use."""
@@ -76,7 +73,7 @@ class Respeller:
 
     def output(self, text: str, width: int) -> str:
         """Respell whole lines of stdout, or a screen with escape sequences."""
-        if self.stdout is Stdout.DATA or "leoronic" not in text:
+        if self.stdout is Stdout.DATA or not (width or "leoronic" in text):
             return text
         if self.stdout is Stdout.HELP:
             return advice.in_help(text, self.spelling)
@@ -84,12 +81,14 @@ class Respeller:
         for index, line in enumerate(parts):
             names = self._find(line, self.stdout is Stdout.REMEDIES)
             start = len(OBSTACLE) if width and line.startswith(OBSTACLE) else 0
-            if not names or GAP in line[start : names[0].start()].strip():  # a table
+            end = names[0].start() if names else len(line)
+            if GAP in line[start:end].strip():  # a table
                 continue
             if width and "\x1b" in text:
-                parts[index] = self.redrawn(line, width)
-            else:
-                parts[index] = "\n".join(self._broken(line, names, width))
+                parts[index] = self.redrawn(line, width) if names else line
+            elif names or not line.startswith(2 * GAP):  # That would be a command.
+                rows = advice.wrap(line, names, self.spelling, width, width_of)
+                parts[index] = "\n".join(rows)
         return "".join(parts)
 
 

@@ -68,9 +68,17 @@ class Shell:
         return re.search(pattern, self.shown[start:])
 
     def lines(self):
-        """Return the lines that stay on the screen."""
+        """Return the lines that stay on the screen; a wrapped one is joined again."""
         text = re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", self.shown)
-        return [line.rpartition("\r")[2] for line in text.split("\r\n")]
+        lines, above = [], ""
+        for row in (line.rpartition("\r")[2] for line in text.split("\r\n")):
+            is_wrapped = lines and lines[-1].startswith(("leoronic: ", "  not yet  "))
+            if is_wrapped and row.startswith("  ") and len(above + row) > 80:
+                lines[-1] += " " + row.lstrip()
+            else:
+                lines.append(row)
+            above = row
+        return lines
 
     def close(self):
         print(self.shown.replace("\r\n", "\n").replace("\r", "\n~ "))

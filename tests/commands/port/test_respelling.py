@@ -5,10 +5,11 @@ import pytest
 from commands.port import usage
 from commands.port.respelling import Respeller, Stdout
 from commands.programs.help import public_verbs
-from commands.verbs import NAMES
+from commands.verbs import ALIASES, NAMES
+from node import advice
 from tests.support.helpers import CHECKOUT
 from tests.support.offline_comrade import OfflineComrade
-from tests.support.shells import FakeControl, ask, bash, environment
+from tests.support.shells import FakeControl, ask, bash, environment, terminal
 
 SPELLINGS = ["leoronic_", "leoronic ", "bash ~/leoronic/leoronic "]
 
@@ -71,3 +72,52 @@ def test_the_other_names_work_in_both_spellings(tmp_path):
     assert code == 0 and out.count(b"leoronic 1.") == 2
     verbs = [request.arguments[0] for request in control.requests]
     assert verbs[::2] == verbs[1::2] == [b"jobs", b"del_task", b"get_output"]
+
+
+def test_advice_has_the_names_of_the_guide():
+    for verb, name in advice.EVERYDAY_NAMES.items():
+        line = f"See: leoronic_{verb} job"
+        assert ALIASES[name] == verb
+        assert advice.in_message(line, "leoronic ") == f"See: leoronic {name} job"
+        assert advice.in_message(line, "leoronic_") == line
+
+
+@pytest.mark.parametrize("spelling", SPELLINGS)
+@pytest.mark.parametrize(
+    "command",
+    [
+        "leoronic_stop; bash leoronic",
+        "LEORONIC_PORT=1 bash leoronic --background",
+        "leoronic_map --send . 'echo a. B, or  {}' -- " + "value " * 20 + "last",
+        "kill -- -123",
+    ],
+)
+def test_a_terminal_gets_whole_words_and_whole_commands(spelling, command):
+    respeller = Respeller(spelling)
+    respeller.begin(NAMES, Stdout.REPORT, [])
+    for count in range(40):
+        line = f"leoronic: {'word ' * count}it's over. Go on: {command}"
+        (piped,) = respeller.message(line)
+        *rows, last = respeller.message(line, 80)
+        spelled = piped.partition("Go on: ")[2]
+        assert " ".join(map(str.strip, [*rows, last])) == piped
+        assert all(len(row) <= 80 for row in rows) and last.endswith(spelled)
+        assert len(last) <= 80 or last.strip() == spelled
+        assert respeller.padded(line, 80)[80 * len(rows) :] == last
+
+
+def test_a_report_wraps_its_sentences_but_not_its_tables_or_commands():
+    respeller, words = Respeller("leoronic "), "word " * 20
+    respeller.begin(NAMES, Stdout.REMEDIES, [])
+    for start, breaks in {"": 1, "  not yet  ": 1, "a  b  ": 0, "    rm ": 0}.items():
+        assert respeller.output(start + words, 80).count("\n") == breaks
+
+
+@pytest.mark.medium
+def test_the_functions_wrap_their_own_messages(tmp_path):
+    control = FakeControl(tmp_path / "home")
+    control.close()
+    with terminal(control) as shell:
+        shell.type(b"COLUMNS=40 LEORONIC_HOME=/none leoronic jobs\n")
+        shell.expect(b"leoronic: Leoronic is not running on\r\n  this machine")
+        shell.expect(b"with:\r\n  leoronic --background\r\n")
