@@ -32,6 +32,7 @@ from cluster.scheduling.pairing import Board, Pairing
 from cluster.scheduling.scheduler import Scheduler
 from cluster.scheduling.scouts import TYPES_MAX, type_of
 from cluster.scheduling.way_choice import CALLER_IS_AWAY
+from records.compat import NamedTuple
 from records.record import (
     NO_CONTENT,
     SMALL_BYTES,
@@ -59,6 +60,31 @@ class Leave(Enum):
     NOT_YET = "copies or first results are still missing"
     MOSTLY = "the same as YES, except for rare types of files"
     YES = "the other machines can finish"
+
+
+class _Decision(NamedTuple):
+    leave: Leave
+    why: str = ""  # the machine must stay on, in the user's words
+
+
+_YES = _Decision(Leave.YES)
+_NO_KEEPER = _Decision(Leave.NO, "no other machine can keep the queue")
+_NO_ROOM = _Decision(Leave.NO_ROOM, Leave.NO_ROOM.value)
+_ONLY_ONCE = _Decision(Leave.NO, "a task without a name or retries cannot be repeated")
+_ONLY_HERE = _Decision(Leave.NO, "no other machine can take some of the tasks")
+_RELAYS = _Decision(
+    Leave.NO, "a ghost that may run the tasks works through this machine"
+)
+_UNTRACED = _Decision(Leave.NOT_YET, "the others still need your programs or files")
+_BLOCKED = _Decision(
+    Leave.NOT_YET, "some tasks wait for other tasks or for their files"
+)
+_CHECKING = _Decision(
+    Leave.NOT_YET, "a failure on another machine is being checked here"
+)
+_UNSENT = _Decision(
+    Leave.NOT_YET, "tasks read files that were not sent. Next time, add --send PATH"
+)
 
 
 class _BoardWithout:
@@ -96,17 +122,20 @@ class _Precedents:
             self.counts[self._types[record.key]] += 1
         return self._types[record.key]
 
-    def learn(self, core: Core, label: str) -> None:
+    def learn(self, core: Core, label: str) -> bool:
+        """Examine some more finished tasks. Return whether there were any."""
         records, keys = core.queue.records, core.queue.labels.get(label, ())
         amended = core.scheduler.traces.amended.get(label, set()) - self._amended
         self._amended |= amended
         self._examined -= amended
         new = (k for k in keys if k in records.packed and k not in self._examined)
-        for key in islice(new, UNPACKED_MAX):
+        batch = list(islice(new, UNPACKED_MAX))
+        for key in batch:
             self._examined.add(key)
             record = records[key]
             for run in record.runs.values():
                 self._learn_run(run, self.type_of(record))
+        return bool(batch)
 
     def _learn_run(self, run: Run, file_type: str) -> None:
         detail, way = run.detail, way_of(run.detail)
@@ -120,13 +149,13 @@ class _Precedents:
             node = "" if way is Way.FULL else detail.get("node", "")
             self._successes.setdefault((way, node, trace), set()).add(file_type)
 
-    def cover(self, pairing: Pairing, types: set[str]) -> Leave:
+    def cover(self, pairing: Pairing, types: set[str]) -> _Decision:
         """Return whether tasks of some types are known to succeed in such a pairing."""
         way, trace = pairing.choice.way, NO_CONTENT
         if way is not Way.PLAIN:
             trace = pairing.board.trace_of(pairing.record) or trace
         elif self._has_missed:
-            return Leave.NOT_YET
+            return _UNSENT
         included = set()
         while trace not in included:
             included.add(trace)
@@ -136,9 +165,17 @@ class _Precedents:
             t for each in included for t in self._successes.get((way, node, each), ())
         }
         commonest = {each for each, _ in self.counts.most_common(TYPES_MAX)}
-        if not tried or commonest & types - tried:
-            return Leave.NOT_YET
-        return Leave.MOSTLY if types - tried else Leave.YES
+        untried = commonest & types - tried
+        if tried and not untried:
+            return _Decision(Leave.MOSTLY) if types - tried else _YES
+        task = "task"
+        if tried:
+            extension = min(untried)
+            task += f" for a .{extension} file" if extension else " without a file type"
+        why = f"no {task} has succeeded on {node or 'another machine'} yet"
+        if way is not Way.PLAIN:
+            why += " with only the files and programs that were copied"
+        return _Decision(Leave.NOT_YET, why)
 
 
 class Departure:
@@ -150,32 +187,44 @@ class Departure:
         self._keepers: set[str] = set()  # the comrades among them
         self._in_memory = False  # those are diskless
         self.relies_on_diskless = False  # in the last answer
+        self.why = ""  # the machine must stay on, in the last answer
         # The tasks that a keeper has. Their later changes may still be on the way.
         self._copied: set[str] = set()
         self._precedents: dict[str, _Precedents] = {}  # by label
 
     def decide(self, unfinished: Iterable[Record]) -> Leave:
         """Return whether the machine may be switched off, as far as these tasks go."""
+        leave, self.why = self._answer(unfinished)
+        return leave
+
+    def learn(self, label: str) -> bool:
+        """Examine more of a job's finished tasks. Return whether there were any."""
+        precedents = self._precedents.setdefault(label, _Precedents())
+        return precedents.learn(self._core, label)
+
+    def _answer(self, unfinished: Iterable[Record]) -> _Decision:
         self._look_around()
         self.relies_on_diskless = self._in_memory
         if not self._keepers:
-            return Leave.NO if self._staying else Leave.ALONE
-        answer = Leave.YES
+            return _NO_KEEPER if self._staying else _Decision(Leave.ALONE)
+        uncopied = ""
         jobs: set[str] = set()
         kinds: dict[object, tuple[Record, set[str]]] = {}  # each with its types
         for record in unfinished:
             label = record.label
             if label not in jobs:
                 jobs.add(label)
-                precedents = self._precedents.setdefault(label, _Precedents())
-                precedents.learn(self._core, label)
+                self.learn(label)
             if self._lacks_room(record):
-                return Leave.NO_ROOM
-            if answer is Leave.YES and not self._is_copied(record):
-                answer = Leave.NOT_YET
+                return _NO_ROOM
+            uncopied = uncopied or self._uncopied(record)
             _, types = kinds.setdefault(_kind_of(record), (record, set()))
             types.add(self._precedents[label].type_of(record))
-        return _worst([answer, *(self._could_run(*kind) for kind in kinds.values())])
+        answers = [self._could_run(*kind) for kind in kinds.values()]
+        if uncopied:
+            why = f"no other machine has a copy of {uncopied} yet"
+            answers.insert(0, _Decision(Leave.NOT_YET, why))
+        return _worst(answers)
 
     def _look_around(self) -> None:
         workers = self._core.scheduler.workers
@@ -195,24 +244,26 @@ class Departure:
 
     def _lacks_room(self, record: Record) -> bool:
         core = self._core
-        return core.scheduler.room.lacks(record, core.now) and not self._is_copied(
-            record
-        )
+        lacks_room = core.scheduler.room.lacks(record, core.now)
+        return lacks_room and bool(self._uncopied(record))
 
-    def _is_copied(self, record: Record) -> bool:
+    def _uncopied(self, record: Record) -> str:
+        """Name something of a task that no comrade which stays has, or return ""."""
         core = self._core
         if record.key not in self._copied and not self._has_keeper(record):
-            return False
+            return "all tasks and their files"
         self._copied.add(record.key)
-        contents = [
-            Content(file.size, file.digest)
-            for file in core.inputs.bulky.get(record.key, ())
-        ]
-        contents += filter(None, [core.scheduler.traces.of(record)])
-        return not any(
-            self._keepers.isdisjoint(core.inventory.holders(digest))
-            for size, digest in contents
-            if size > SMALL_BYTES
+        for file in core.inputs.bulky.get(record.key, ()):
+            if not self._is_kept(Content(file.size, file.digest)):
+                return "all input files"
+        trace = core.scheduler.traces.of(record)
+        return "" if not trace or self._is_kept(trace) else "your programs"
+
+    def _is_kept(self, content: Content) -> bool:
+        if content.size <= SMALL_BYTES:
+            return True
+        return not self._keepers.isdisjoint(
+            self._core.inventory.holders(content.digest)
         )
 
     def _has_keeper(self, record: Record) -> bool:
@@ -225,29 +276,30 @@ class Departure:
         has_record = any(box.was_equal and not box.lacks(record.key) for box in boxes)
         return has_record and core.safety.is_safe(record, self._in_memory)
 
-    def _could_run(self, record: Record, types: set[str]) -> Leave:
+    def _could_run(self, record: Record, types: set[str]) -> _Decision:
         scheduler, submitter = self._core.scheduler, record.needs.submitter
         board = cast(Board, _BoardWithout(scheduler, self._staying))
         loses_caller = submitter is not None and board.caller_of(record) is None
         if submitter and loses_caller and not (submitter.may_repeat and record.label):
-            return Leave.NO
+            return _ONLY_ONCE
         fitting = self._fitting(board, record)
         if not fitting:  # With a trace, they may fit as they do while the caller is on.
-            return Leave.NOT_YET if self._fitting(scheduler, record) else Leave.NO
+            return _UNTRACED if self._fitting(scheduler, record) else _ONLY_HERE
         self.relies_on_diskless |= all(p.worker.is_diskless for p in fitting)
         if (
             record.line is None
             and record.state is State.WAITING
             and not record.living()
         ):
-            return Leave.NOT_YET
+            return _BLOCKED
         if not loses_caller:
-            return Leave.YES
+            return _YES
         if any(pairing.worker.clairvoyant == self._writer for pairing in fitting):
-            return Leave.NO
-        is_checked = fitting[0].standing.check is Checking.NONE
-        if not is_checked or any(_outgrows_trace(scheduler, p) for p in fitting):
-            return Leave.NOT_YET
+            return _RELAYS
+        if fitting[0].standing.check is not Checking.NONE:
+            return _CHECKING
+        if any(_outgrows_trace(scheduler, pairing) for pairing in fitting):
+            return _UNSENT
         return _worst(self._precedents[record.label].cover(p, types) for p in fitting)
 
     def _fitting(self, board: Board, record: Record) -> list[Pairing]:
@@ -301,8 +353,8 @@ def _outgrows_trace(scheduler: Scheduler, pairing: Pairing) -> bool:
     return is_outgrown and pairing.choice.way is not Way.PLAIN
 
 
-def _worst(answers: Iterable[Leave]) -> Leave:
-    return min(answers, key=list(Leave).index)
+def _worst(answers: Iterable[_Decision]) -> _Decision:
+    return min(answers, key=lambda each: list(Leave).index(each.leave), default=_YES)
 
 
 def _share_machine(one: Worker, other: Worker) -> bool:

@@ -30,10 +30,12 @@ if TYPE_CHECKING:
 UPDATE_S = 0.5
 TASKS_PER_EXTRA_S = 50000  # counting takes time, so a long list is counted less often
 LOG_S = 5.0
+LEARNING_S = 1.0  # for which `why` reads finished tasks; the first ones matter most
 BAR_CHARS, BAR_CHARS_MIN = 20, 5
 TEXT_CHARS_MIN = 20  # before the advice, on a narrow terminal
 EXPLAINED_MAX = 10  # lines of waiting tasks that are examined in one update
 MAY_LEAVE, MUST_STAY = "this machine may be switched off", "keep this machine on"
+MUST_STAY_FOR_NOW = "keep this machine on for now"
 MAY_MOSTLY_LEAVE = "may be switched off, but other file types may wait"
 # The same two, if the job would depend on machines that forget it with the power.
 TO_DISKLESS = {
@@ -129,7 +131,7 @@ class Progress:
         if leave is Leave.NO or call.bookmark.is_tied:
             return MUST_STAY
         if leave is Leave.NOT_YET:
-            return f"{MUST_STAY} for now"
+            return MUST_STAY_FOR_NOW
         advice = MAY_LEAVE if leave is Leave.YES else MAY_MOSTLY_LEAVE
         return TO_DISKLESS[advice] if self._departure.relies_on_diskless else advice
 
@@ -217,6 +219,21 @@ class Progress:
                 f"{counted(len(left))} can't start: {blocker}. "
                 f"See: leoronic_why {left[-1].shown}"
             )
+
+
+async def reason_to_stay(call: Call, job: str, tasks: TaskList) -> str:
+    """Say why the progress line of a job asks to keep this machine on, or return ""."""
+    from cluster.departure import Departure, Leave
+
+    core = call.core
+    if not any(is_open(core, key) for key in tasks.keys):
+        return ""
+    departure, deadline = Departure(core, own_writer(call)), core.now + LEARNING_S
+    while departure.learn(job) and core.now < deadline:
+        await call.checkpoint()
+    leave = departure.decide(x for x in awaited(core, tasks) if is_open(core, x.key))
+    advice = MUST_STAY_FOR_NOW if leave is Leave.NOT_YET else MUST_STAY
+    return departure.why and f"{advice}: {departure.why}"
 
 
 def own_writer(call: Call) -> str:

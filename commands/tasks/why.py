@@ -7,10 +7,10 @@ from typing import Iterator
 
 from commands.following import lookup
 from commands.following.lookup import title
+from commands.following.progress import reason_to_stay
 from commands.following.reasons import explanation, headline, measurements
+from commands.following.task_list import TaskList
 from commands.port.call import Call
-from commands.port.columns import width_of
-from node.terminal import printable
 from records.record import UNFINISHED, Record
 
 RESERVED_LINES = 3  # the command as typed, the pointer to the rest, and the next prompt
@@ -22,21 +22,16 @@ async def why(call: Call) -> None:
     For a waiting task, each condition and each node is listed with "ok" or
     "not yet". A finished task has its machine, time and peak memory.
     On a terminal, tasks and nodes with equal reasons are grouped into one screen.
+    For an unfinished job, it also says why this machine must stay on.
 
     --all   list every task and every node, as without a terminal
     """
     options, words = call.parse(1, 1, "all")
-    tasks = await lookup.select(call, words[0])
+    tasks, job = await lookup.match(call, words[0])
+    stay = await reason_to_stay(call, job, tasks) if job else ""
     if "all" in options or not call.width:
-        for record in tasks:
-            for line in _explain_task(call, record, is_plain=False):
-                call.line(line)
-            for line in _measured(record):
-                if "all" in options:
-                    call.line(line)
-                elif len(tasks) == 1:  # Scripts read the cause from the last line.
-                    call.err(line.strip())
-            await call.checkpoint()
+        await _list_each(call, tasks, is_all="all" in options)
+        call.err(stay)
         return
     if len(tasks) > 1:
         from commands.overview.job_explanation import explain_job
@@ -44,7 +39,9 @@ async def why(call: Call) -> None:
         lines = await explain_job(call, tasks)
     else:
         lines = [*_explain_task(call, tasks[0], is_plain=True), *_measured(tasks[0])]
-    heights = (-(-width_of(printable(line)) // call.width) for line in lines)
+    if stay:
+        lines.insert(1, "  " + stay)
+    heights = map(call.height_of, lines)
     room = call.caller.lines - RESERVED_LINES
     count = max(sum(total <= room for total in accumulate(heights)), 1)
     for line in lines[:count]:
@@ -54,6 +51,18 @@ async def why(call: Call) -> None:
 
         rest = "the rest" if lines[count:] else "each task"
         call.line(f"For {rest}: leoronic_why --all {quote(words[0])}")
+
+
+async def _list_each(call: Call, tasks: TaskList, is_all: bool) -> None:
+    for record in tasks:
+        for line in _explain_task(call, record, is_plain=False):
+            call.line(line)
+        for line in _measured(record):
+            if is_all:
+                call.line(line)
+            elif len(tasks) == 1:  # Scripts read the cause from the last line.
+                call.err(line.strip())
+        await call.checkpoint()
 
 
 def _explain_task(call: Call, record: Record, is_plain: bool) -> Iterator[str]:

@@ -70,6 +70,7 @@ class Laptop:
         assert world.until(world.is_agreed, 5)
         self.departure = Departure(self.core, world.node(caller).me.writer)
         self.said = set()
+        self.reasons = set()
 
     def map(self, words="", files=(), conditions=(), **wishes):
         needs = served_by(self.world.hosts["a"].process, **wishes)
@@ -88,6 +89,9 @@ class Laptop:
 
         def is_decided():
             self.said.update([self.departure.decide(unfinished)] if unfinished else [])
+            self.reasons.add(self.departure.why)
+            may_go = self.said & {Leave.ALONE, Leave.MOSTLY, Leave.YES}
+            assert self.departure.why or may_go or not self.said
             return Leave.YES in self.said or not unfinished
 
         assert self.world.until(is_decided, 200)
@@ -148,6 +152,7 @@ def test_it_is_never_said_to_a_caller_that_is_needed(kinds, job, answer):
     laptop = Laptop(kinds)
     laptop.map(**job)
     assert not laptop.may_leave() and answer in laptop.said
+    assert answer is not Leave.NOT_YET or any("--send" in x for x in laptop.reasons)
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,8 @@ import pytest
 
 from cluster.departure import Departure, Leave
 from commands.following.progress import MAY_LEAVE, MUST_STAY
+from records.submitter import Submitter
+from tests.support.offline_cluster import OfflineCluster
 from tests.support.offline_comrade import OfflineComrade
 
 
@@ -59,6 +61,23 @@ def test_the_advice_mentions_diskless_machines(monkeypatch, leave):
     monkeypatch.setattr(Departure, "decide", decide)
     line = start(OfflineComrade(), "map echo -- 1 2 3", tty="2").answer.progress[-1]
     assert line.startswith("0/3 finished") and "diskless PCs" in line and len(line) < 80
+
+
+def test_why_says_what_is_missing_before_this_machine_may_go(monkeypatch):
+    cluster = OfflineCluster("old2")
+    cluster.add_job(4, submitter=Submitter(cluster.worker("old1").lasting_id))
+
+    def why(tty="12"):
+        client = cluster.client("why", "job", tty=tty)
+        cluster.advance(0.1)
+        return client.answer
+
+    assert "for now: no other machine has a copy of all tasks" in why().lines[1]
+    monkeypatch.setattr(Departure, "_has_keeper", lambda self, record: True)
+    assert "for now: no task has succeeded on old2 yet" in why().lines[1]
+    assert MUST_STAY in why("").err[0] and MUST_STAY.encode() not in why("").out
+    cluster.finish("old2")
+    assert MUST_STAY.encode() not in why().out
 
 
 def test_a_run_needs_its_caller(monkeypatch):
