@@ -14,6 +14,7 @@ from records.record import Record
 from records.submitter import NODE, VARIABLES_NAME
 
 JOBS_MAX = 50  # whose programs are looked at again
+ADVICE = "If the version matters, add --programs mine, or see: leoronic_doctor"
 
 
 class ProgramNotes:
@@ -28,20 +29,23 @@ class ProgramNotes:
         """Take in a finished task."""
         detail = reasons.detail(record)
         submitter = record.needs.submitter
+        program = reasons.notable_build(record)
         if (
-            "build" in detail
+            program
             and submitter
             and not detail.get("borrowed")
             and submitter.programs != NODE
         ):
-            self._builds.setdefault(detail["build"], set()).add(detail.get("node", ""))
+            self._builds.setdefault(program, set()).add(detail.get("node", ""))
         if record.label and len(self._jobs) < JOBS_MAX:
             self._jobs.setdefault(record.label, record)
 
     async def report(self) -> None:
-        """Print each finding once."""
+        """Print each finding once. A shell hears of a machine's build only once."""
         for program, nodes in self._builds.items():
-            self._call.err(reasons.other_build(sorted(nodes), program))
+            new = [n for n in sorted(nodes) if self._call.is_news(f"{program} on {n}")]
+            if new:
+                self._call.err(f"{reasons.other_build(new, program)}. {ADVICE}")
         for label, record in self._jobs.items():
             with suppress(CommandError):  # The caller's ghost has left.
                 changed = await self._changed(label, record)

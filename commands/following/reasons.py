@@ -35,6 +35,7 @@ from commands.following.lookup import title
 from commands.machines.nodes import node_state
 from commands.port.call import Call
 from commands.port.wording import amount, counted, listed
+from commands.software.standard_tools import is_standard
 from conditions import Condition, ConditionKind
 from records.compat import NamedTuple
 from records.ended import OUTRUN, CauseKind, classify
@@ -117,7 +118,7 @@ def explanation(core: Core, record: Record, is_plain: bool = False) -> Iterator[
     losses = len(record.attempts(Phase.LOST))
     if losses:
         yield "lost its node " + counted(losses, "time")
-    yield from dict.fromkeys(_repeats(record, is_plain))
+    yield from dict.fromkeys(repeats(record, is_plain))
     yield from dict.fromkeys(races(record))
     yield from _way(core, record, is_plain)
     retry = lookup.retry_of(core, record)
@@ -173,7 +174,7 @@ def _precise(seconds: float) -> str:
     return f"{seconds:.2f}s" if seconds < PRECISE_S else format_duration(seconds)
 
 
-def _repeats(record: Record, is_plain: bool) -> Iterator[str]:
+def repeats(record: Record, is_plain: bool) -> Iterator[str]:
     """Describe the void runs and the failures that were blamed on their machines."""
     was_void = "did not count" if is_plain else "was void"
     for key in sorted(record.runs, key=run_order):
@@ -231,8 +232,14 @@ def _way(core: Core, record: Record, is_plain: bool) -> Iterator[str]:
         yield (f"it {verb} {way.plainly}" if is_plain else f"in {way.shown}") + (
             why and f", because {why}"
         )
-    if "build" in run.detail:
-        yield other_build([run.detail.get("node", "")], run.detail["build"])
+    if notable_build(record):
+        yield other_build([run.detail.get("node", "")], notable_build(record))
+
+
+def notable_build(record: Record) -> str:
+    """Return a program whose other build may have changed a task's result, or ""."""
+    program = detail(record).get("build", "")
+    return "" if is_standard(program) else program
 
 
 def other_build(nodes: list[str], program: str) -> str:

@@ -66,14 +66,22 @@ def _running_or_done(
     fetchers = fetches.fetchers_for(call.core, sample)
     if fetchers:
         yield GAP + fetches.sentence(fetchers)
-    races = dict.fromkeys(line for record in sample for line in reasons.races(record))
-    yield from (GAP + printable(line) for line in list(races)[:GROUPS_SHOWN])
+    notes = dict.fromkeys(line for record in sample for line in _notes(record))
+    yield from (GAP + printable(line) for line in list(notes)[:GROUPS_SHOWN])
     if state is State.DONE:
         yield from (GAP + line for line in reasons.measurements(sample))
         away = [record for record in sample if record.is_away]
         if away:
             what = f"the results of {counted(len(away))}"
             yield f"{GAP}{what} are on their way to {away[0].adder}"
+
+
+def _notes(record: Record) -> Iterator[str]:
+    yield from reasons.races(record)
+    yield from reasons.repeats(record, is_plain=True)
+    program = reasons.notable_build(record)
+    if program:
+        yield reasons.other_build([reasons.detail(record).get("node", "")], program)
 
 
 async def _failed(call: Call, sample: list[Record], count: int) -> list[str]:

@@ -18,6 +18,7 @@ from commands.port.remote_work import Json, WorkSite
 from commands.software import catalog
 from commands.software.called import BUILTINS, Called
 from commands.software.code_variables import Code, is_program, paths_in
+from commands.software.standard_tools import is_standard
 from leoronic.inputs.tree import Outside, Tree
 from node.contents.content_store import ContentStore, digest_of
 from node.software import likeness, probing, profile
@@ -342,10 +343,10 @@ def _encoded(values: Pairs, redirected: Pairs) -> bytes:
     return profile.encode(profile.Variables(dict(values), dict(redirected)))
 
 
-def _commonness(name: str) -> tuple[bool, bool, str]:
+def _commonness(name: str) -> tuple[bool, bool, bool, str]:
     """Order programs so that a message names the one whose build matters most."""
     program = known_programs.program_of(name)
-    return program in COMMON, program not in WITH_MODULES, name
+    return is_standard(name), program in COMMON, program not in WITH_MODULES, name
 
 
 def _hash_of(variables: Mapping[str, str]) -> str:

@@ -17,6 +17,7 @@ class Case(NamedTuple):
     needs: Sequence[str] = ()  # programs that the first machine must have
     message: str = ""  # part of the message about the old machines; '' if they work
     is_for_lab: bool = False
+    is_standard: bool = False  # It calls only tools whose builds get no message.
 
 
 NUMPY = "/usr/bin/f2py3"  # comes with the numpy of the system's Python
@@ -140,7 +141,10 @@ CASES = {
     # The old machines can do these.
     "plain programs": Case("gzip -nk {} && wc -c <{}.gz", "*.txt", setup=TEXTS),
     "plain programs beside an active venv": Case(
-        "sort -r {}", "*.txt", setup=f"{TEXTS}; {VENV}; . .venv/bin/activate"
+        "sort -r {}",
+        "*.txt",
+        setup=f"{TEXTS}; {VENV}; . .venv/bin/activate",
+        is_standard=True,
     ),
     "a script that takes the branch without the program": Case(
         "sh s.sh {}", files={"s.sh": "[ $1 -lt 99 ] || figures $1\necho $1\n"}
@@ -153,6 +157,7 @@ CASES = {
     "exported variables": Case(
         'cat "$LIST" $DATA/2.txt; echo $((FACTOR * {})); date -d @0',
         setup=TEXTS + "; export LIST=3.txt DATA=. FACTOR=4 TZ=XYZ-3",
+        is_standard=True,
     ),
     # These need what a real old system lacks.
     "ImageMagick": Case(
@@ -291,7 +296,7 @@ def check_case(case, first, top, owner=None, in_views=False, builds_differ=False
     if in_views:  # New files outside the directory, such as bytecode, are listed.
         about_machines = [line for line in about_machines if "__pycache__" not in line]
     message = "" if in_views else case.message
-    if builds_differ and not message:
+    if builds_differ and not (message or case.is_standard):
         message = "which differs from yours"
     assert len(about_machines) == bool(message), err.decode()
     assert message in "".join(about_machines)
