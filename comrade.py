@@ -28,7 +28,6 @@ if __name__ == "__main__":
     become("comrade")
 
 import errno
-import json
 import socket
 import time
 from typing import Callable, Sequence, cast
@@ -47,6 +46,7 @@ from node.config.homes import is_same_place, place_of
 from node.contents.content_store import DIGEST
 from node.errors import Misuse, Quit
 from node.links import beacons, discovery
+from node.links.address_book import AddressBook
 from node.links.keyring import Keyring
 from node.links.streams import Stream
 from node.log import open_log
@@ -153,12 +153,8 @@ class Comrade(Machine[Core]):
         store.follow(core)
         core.load(store.load(), store.meta)
         store.tidy()
-        self._addresses = self._stored_addresses = json.loads(
-            facts.get("members", "{}")
-        )
-        # LEORONIC_PEERS may still name these, so they are dialled, but not missed.
-        self._forgotten = set(facts.get("forgotten", "").split())
-        core.begin(former, self._addresses, clock(), time.time())
+        self._addresses = AddressBook(facts)
+        core.begin(former, self._addresses.to_dial(), clock(), time.time())
         store.remember(
             node_id=me.node_id,
             starts=str(me.starts),
@@ -171,7 +167,7 @@ class Comrade(Machine[Core]):
         config = self.config
         try:
             links = discovery.Links(self.loop, self.core, self, self.keyring, config)
-            links.know(self._addresses)
+            links.know(self._addresses.to_dial())
             return links
         except OSError as problem:
             text = f"cannot listen on port {config.port}: {problem.strerror}"
@@ -190,7 +186,7 @@ class Comrade(Machine[Core]):
             self.loop.turn(start + self._joining_s())
         if not self.loop.is_over:
             self._start.finish(lambda: show(self._ready_line() + "\n"))
-            if os.isatty(2) and not (self._other_nodes() or self._addresses):
+            if os.isatty(2) and not (self._other_nodes() or self._addresses.to_dial()):
                 say("to add other machines: leoronic_join USER@HOST")
             on_ready(self._ready_line())
             self._announced = self._other_nodes()
@@ -245,21 +241,12 @@ class Comrade(Machine[Core]):
             for node_id, facts in members.members.items()
             if not (members.is_ghost(node_id) or facts["writer"] in members.forgotten)
         }
-        has_met_any = bool(known)
-        for node_id in list(filter(members.has_left, known)):
-            del known[node_id]
-            self._stored_addresses = {
-                i: address
-                for i, address in self._stored_addresses.items()
-                if i != node_id
-            }
-        if has_met_any and known != self._addresses:
-            self._addresses = known
-            self.links.know({**self._stored_addresses, **known})
-            self.store.remember(members=json.dumps(known, sort_keys=True))
-        linked = {members.facts_of(i)["address"] for i in members.present.values()}
-        if self._forgotten & linked:
-            self._note_forgotten(self._forgotten - linked)
+        if self._addresses.note_members(known, set(filter(members.has_left, known))):
+            self.links.know(self._addresses.to_dial())
+            self.store.remember(**self._addresses.to_store())
+        present = {f["id"]: f["address"] for f in members.comrades().values()}
+        if self._addresses.note_present(present):
+            self.store.remember(**self._addresses.to_store())
         former = self._announced
         if former is None:
             return
@@ -345,30 +332,19 @@ class Comrade(Machine[Core]):
             *cast("list[object]", own["problems"]),
         ]
         links = self.links.health()
-        links["failing"] = [x for x in links["failing"] if x[0] not in self._forgotten]
+        links["failing"] = [
+            x for x in links["failing"] if not self._addresses.is_vacated(x[0])
+        ]
         return {**own, **more, **links}
 
     async def _on_forget(
         self, stream: Stream, nodes: list[str], addresses: list[str]
     ) -> net.Fields:
-        members = self.core.members
-        members.forget(nodes)
-        self._addresses, self._stored_addresses = (
-            {
-                i: a
-                for i, a in known.items()
-                if i in members.component or a not in addresses
-            }
-            for known in (self._addresses, self._stored_addresses)
-        )
-        self.links.know({**self._stored_addresses, **self._addresses})
-        self.store.remember(members=json.dumps(self._addresses, sort_keys=True))
-        self._note_forgotten(self._forgotten.union(addresses))
+        self.core.members.forget(nodes)
+        self._addresses.forget(addresses)
+        self.links.know(self._addresses.to_dial())
+        self.store.remember(**self._addresses.to_store())
         return {"ok": True}
-
-    def _note_forgotten(self, addresses: set[str]) -> None:
-        self._forgotten = addresses
-        self.store.remember(forgotten=" ".join(sorted(addresses)))
 
     async def _on_hand_over(
         self, stream: Stream, contents: list[tuple[int, str]]

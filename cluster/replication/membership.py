@@ -123,9 +123,17 @@ class Membership:
         self.tell(dead=sorted(list(self.dead)[-DEAD_TOLD:]))
 
     def forget(self, node_ids: Iterable[str]) -> None:
-        """Stop listing lost nodes. Their facts stay, or gossip would renew them."""
+        """Stop listing lost nodes, and the earlier nodes that they have replaced.
+
+        Their facts stay, or gossip would renew them, but are no longer passed on.
+        """
         known = filter(None, map(self.members.get, node_ids))
-        self.forgotten.update(facts["writer"] for facts in known)
+        marks = {mark for facts in known for mark in _machine_marks(facts)}
+        self.forgotten.update(
+            facts["writer"]
+            for facts in self.members.values()
+            if marks & _machine_marks(facts) and facts["writer"] not in self.present
+        )
         self.version += 1
 
     def is_held_off(self, peer: str) -> bool:
@@ -217,7 +225,8 @@ class Membership:
                 # Our own go last, so that the deaths they report are not undone.
                 for node_id in sorted(news, key=lambda i: (i == self.node_id, i)):
                     facts = self.facts_of(node_id)
-                    if facts is not NO_FACTS and node_id != peer:
+                    is_forgotten = facts.get("writer") in self.forgotten
+                    if facts is not NO_FACTS and node_id != peer and not is_forgotten:
                         self._owner.send(peer, "MEMBER", facts)
 
     # --- time -------------------------------------------------------------------------
@@ -409,18 +418,20 @@ class Membership:
     # --- names ------------------------------------------------------------------------
 
     def everyone(self) -> dict[str, Facts]:
-        """Return all nodes by id, except lost ones whose name and address are reused.
+        """Return all nodes by id, except lost ones whose machine has a newer node.
 
         So a machine that comes back with an empty disk is listed once.
         """
         nodes = {i: self.facts_of(i) for i in sorted(self.present.values())}
-        places = {(facts["name"], facts["address"]) for facts in nodes.values()}
         lost = [f for f in self.members.values() if f["writer"] in self.missed]
         lost = [f for f in lost if f["writer"] not in self.forgotten]
         lost = [f for f in lost if not self.has_left(f["id"])]
+        if not lost:
+            return nodes
+        marks = {mark for facts in nodes.values() for mark in _machine_marks(facts)}
         for facts in sorted(lost, key=lambda f: -self.missed[f["writer"]]):
-            if (facts["name"], facts["address"]) not in places:
-                places.add((facts["name"], facts["address"]))
+            if marks.isdisjoint(_machine_marks(facts)):
+                marks |= _machine_marks(facts)
                 nodes[facts["id"]] = facts
         return nodes
 
@@ -439,6 +450,17 @@ class Membership:
     def shown_name(self, node_id: str) -> str:
         """Return the name of one node as users see it."""
         return self.names().get(node_id) or self.facts_of(node_id)["name"]
+
+
+def _machine_marks(facts: Facts) -> set[tuple[str, str]]:
+    """Return marks of which a node shares at least one with the node that replaces it.
+
+    A ghost has a new id at each start, and by then it may have a new address too.
+    """
+    marks = {(facts["name"], facts["address"])}
+    if facts["writer"] == facts["id"]:
+        marks.add((facts["name"], facts["lasting_id"]))
+    return marks
 
 
 def _pace(facts: Facts) -> float:

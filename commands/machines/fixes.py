@@ -78,9 +78,12 @@ def explain(fix: Fix, shortcut: str) -> list[str]:
         return [f"  To change that, {fix.advice}."] * bool(fix.advice)
     lines = "\n".join(with_sudo(fix.commands)).splitlines()
     then = "reboot" if fix.needs_reboot else "restart the node"
+    by_hand = f"do this there, and {then}:"
+    ways = [f"  To change that, {by_hand}"]
+    if shortcut:
+        ways = [f"  To change that, type: {shortcut}", f"  Or {by_hand}"]
     return [
-        f"  To change that, type: {shortcut}",
-        f"  Or do this there, and {then}:",
+        *ways,
         *("      " + line for line in lines),
         *[f"  Note: {fix.advice}."] * bool(fix.advice),
     ]

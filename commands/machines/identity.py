@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import json
 import os
+from typing import cast
 
+from commands.machines.logins import LoginNode, lacks_views, login_of, takes_join
+from commands.machines.nodes import known_nodes
 from commands.port.call import Call
 from node import program
 from node.config.cookie import cookie_places
@@ -25,10 +28,20 @@ class NodeIdentity(TypedDict):
     directory: str
     home: str
     cookies: list[str]
+    is_draining: bool
 
 
 async def identity(call: Call) -> None:
-    """leoronic_identity: print a NodeIdentity as JSON, once views have been tried."""
+    """leoronic_identity [--viewless]: print a NodeIdentity as JSON.
+
+    It waits until views have been tried.
+
+    --viewless   instead list USER@ADDRESS of the machines for `join --fix`
+    """
+    options, _ = call.parse(0, 0, "viewless")
+    if "viewless" in options:
+        await call.print_all([json.dumps(await _viewless_logins(call)) + "\n"])
+        return
     await call.role.task_files.has_mounted()
     offer, config = call.core.executor.offer, call.role.config
     own = NodeIdentity(
@@ -43,5 +56,13 @@ async def identity(call: Call) -> None:
         directory=config.directory,
         home=config.home,
         cookies=cookie_places(config),
+        is_draining=offer["draining"],
     )
     await call.print_all([json.dumps(own) + "\n"])
+
+
+async def _viewless_logins(call: Call) -> list[str]:
+    nodes = cast("list[LoginNode]", await known_nodes(call))
+    here = call.core.executor.offer["address"]
+    logins = (login_of(n) for n in nodes if lacks_views(n) and takes_join(n, here))
+    return list(dict.fromkeys(logins))

@@ -130,11 +130,21 @@ async def forget(call: Call) -> None:
     if named and not lost:
         raise Refused(f"{quoted(word)} is running. Remove it with: leoronic_leave HOST")
     addresses = [members.facts_of(each)["address"] for each in lost]
-    dialled = cast("list[tuple[str, str]]", call.role.health()["failing"])
-    addresses += [address for address, _ in dialled if address == word]
+    if not named and await _is_missed(call, word):
+        addresses.append(word)
     if not addresses:
         raise Refused(f"there is no lost node {quoted(word)}. See: leoronic_doctor")
     order: Mapping[str, object] = {"nodes": lost, "addresses": addresses}
-    for comrade in sorted(members.component):
+    # This node comes last, so that it still knows the name after an interruption.
+    for comrade in [*sorted(members.component - {members.node_id}), members.node_id]:
         if not await call.role.streams.ask(comrade, Service.FORGET, WAIT_S, **order):
             call.err(f"{members.shown_name(comrade)} does not answer")
+
+
+async def _is_missed(call: Call, address: str) -> bool:
+    """Return whether any comrade dials an address in vain, as `doctor` reports."""
+    for comrade in sorted(call.core.members.component):
+        health = await call.role.streams.ask(comrade, Service.HEALTH, WAIT_S)
+        if address in dict(cast("list[tuple[str, str]]", health.get("failing", ()))):
+            return True
+    return False

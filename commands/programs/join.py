@@ -36,14 +36,15 @@ def join(arguments: Sequence[str]) -> int:
     --ghost            start a ghost instead of a comrade
     --install          also start it whenever that machine boots
     --fix              also let it use your programs, if that needs sudo there.
-                       This shows the commands and asks first; it never reboots
+                       This shows the commands and asks first; it never reboots.
+                       Without HOST, it takes all machines that need it
     --set NAME=VALUE   a setting that the machine keeps, such as CORES=2;
                        may be repeated, and NAME= removes one
     """
     request = visits.parse(arguments, ["ghost", "install", "fix", "set="], USAGE)
     plan = _plan_for(request)
     joiner, code, reports = Joiner(request), 0, {}
-    for host in request.hosts:
+    for host in request.hosts or _hosts_to_fix():
         try:
             report = joiner.add(host, plan)
         except Refused as error:
@@ -66,6 +67,13 @@ def join(arguments: Sequence[str]) -> int:
     _explain_reboot(reports, request)
     _describe(reports, advised, request)
     return code
+
+
+def _hosts_to_fix() -> list[str]:
+    hosts: list[str] = json.loads(client.ask("identity", "--viewless"))
+    if not hosts:
+        say("no other connected machine needs a fix. See: leoronic_doctor")
+    return hosts
 
 
 def _plan_for(request: visits.HostRequest) -> JoinPlan:
@@ -103,11 +111,13 @@ class Joiner:
         archive = self._archives[repr(plan)]
         with visits.visiting(self._request, host, "--join-here", archive) as visit:
             report = JoinReport(*json.loads(visit.answer(JOINED)))
-        deadline = time.monotonic() + VISIBLE_S
-        while time.monotonic() < deadline:
-            if set(report.addresses) <= {n["address"] for n in client.present_nodes()}:
-                return report
-            time.sleep(POLL_S)
+            visit.progress.step = "waiting until this machine sees it"
+            deadline = time.monotonic() + VISIBLE_S
+            while time.monotonic() < deadline:
+                seen = {node["address"] for node in client.present_nodes()}
+                if seen.issuperset(report.addresses):
+                    return report
+                time.sleep(POLL_S)
         raise Refused(
             "its node runs, but this one does not see it. See: leoronic_doctor"
         )
@@ -180,6 +190,9 @@ def _describe(
             fix = join_fix.needed(report)[0]
             command = request.advice("leoronic_join", "--fix", host)
             lines += fixes.explain(fix, command)
+        if node.get("is_draining"):
+            undrain = f"leoronic_undrain {node['address']}"
+            lines.append(f"  It takes no tasks until you type: {undrain}")
         say("\n".join(lines))
 
 

@@ -16,7 +16,7 @@ from commands.machines.identity import NodeIdentity
 from commands.port.errors import Refused
 from commands.programs import client, join_settings, remote_boot, remote_home
 from commands.programs.remote_boot import CRON, SYSTEMCTL, UNIT
-from commands.programs.remote_home import FOLDER, LAUNCHER, WORK, Invitation
+from commands.programs.remote_home import FOLDER, LAUNCHER, STEP, WORK, Invitation
 from node import program
 from node.config.cookie import COOKIE_NAME, write_private
 from records.compat import NamedTuple
@@ -54,6 +54,7 @@ class JoinReport(NamedTuple):
 def join_here(arguments: Sequence[str]) -> int:
     """Install the program, start a node unless one is running, and wait for it."""
     invitation, fields = remote_home.read_plan()
+    invitation.await_turn()
     return invitation.answer(JOINED, _join(invitation, JoinPlan._make(fields.values())))
 
 
@@ -74,13 +75,16 @@ def _join(invitation: Invitation, plan: JoinPlan) -> JoinReport:
     if was_running and plan.restarts:
         remote_home.stop_node(client.identity()["home"])
     is_running = was_running and remote_home.is_running()
-    if not is_running or not os.path.exists(LAUNCHER[1]):
+    is_installed = os.path.exists(LAUNCHER[1]) and not remote_home.is_incomplete()
+    if not (is_running and is_installed):
+        invitation.answer(STEP, "installing the program")
         _copy_program()
     os.makedirs(WORK, exist_ok=True)
     if settings != kept:
         join_settings.save(FOLDER, settings)
     _arrange_boot(plan, starter, environment, is_running)
     if not is_running:
+        invitation.answer(STEP, "starting Leoronic")
         _start(plan, environment)
     return _report(plan, sorted(invitation.await_cluster()), was_running)
 

@@ -1,7 +1,9 @@
 """`leoronic leave`: undo `join`.
 
 On each machine, leave_remote.py names its nodes and waits. This machine's comrade takes
-over from them (commands/machines/leaving.py). Only then does the other half go on.
+over from them (commands/machines/leaving.py). The other half then stops them, and waits
+again until the cluster has forgotten them. Only their state says who they were, so it
+goes last: after an interruption, either `leave` or `join` finds the same nodes.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ from typing import Sequence, cast
 from commands.machines.identity import NodeIdentity
 from commands.port.errors import Refused, UsageError
 from commands.programs import client, leave_remote, visits
-from commands.programs.leave_remote import GO, LEFT, READY, LeaveReport
+from commands.programs.leave_remote import GO, LEFT, READY, STOPPED, LeaveReport
 from node.terminal import say, show
 
 USAGE = "leoronic_leave [USER@]HOST... [-- SSH_OPTION...], or --forget NODE..."
@@ -57,26 +59,31 @@ def leave(arguments: Sequence[str]) -> int:
 def _remove(request: visits.HostRequest, host: str, archive: bytes) -> None:
     with visits.visiting(request, host, "--leave-here", archive) as visit:
         nodes = cast("list[NodeIdentity]", json.loads(visit.answer(READY)))
+        visit.progress.step = "taking over its tasks and results"
         client.ask("take_over", *(node["id"] for node in nodes))
         visit.session.send(f"\n{GO}\n".encode())
+        visit.answer(STOPPED)
+        visit.progress.step = "telling the other machines"
+        problems = [_forget(node) for node in nodes]
+        visit.session.send(f"\n{GO}\n".encode())
         report = LeaveReport(*json.loads(visit.answer(LEFT)))
-    for node in nodes:
-        _forget(node)
+    for problem in filter(None, problems):
+        say(problem)
     show(f"{host}: {'has left' if report.has_removed else 'has nothing to remove'}\n")
     for note in report.notes:
         say(f"on {host}, {note}")
 
 
-def _forget(node: NodeIdentity) -> None:
+def _forget(node: NodeIdentity) -> str:
+    """Have the cluster forget a stopped node. Return a message if that fails."""
     deadline = time.monotonic() + NOTICED_S
     while True:
         try:
             client.ask("forget", node["id"])
-            return
+            return ""
         except Refused as error:
             if time.monotonic() > deadline:
-                say(f"{node['name']} is still listed: {error}")
-                return
+                return f"{node['name']} is still listed: {error}"
         time.sleep(POLL_S)
 
 

@@ -2,6 +2,7 @@
 
 A node's state may have the only copy of something, so a stopped node is started first.
 Nothing is removed until the other half says GO, and never a file of the user's (D17).
+Wherever this is interrupted, `leave` can finish the work and `join` can undo it.
 """
 
 from __future__ import annotations
@@ -9,30 +10,32 @@ from __future__ import annotations
 import glob
 import os
 import re
+import select
 import shutil
-import sys
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from hashlib import sha256
 from typing import Sequence
 
 from commands.machines import fixes
 from commands.machines.identity import NodeIdentity
 from commands.port.errors import CommandError, Refused
-from commands.programs import client, join_settings, remote_boot, remote_home
+from commands.programs import client, join_settings, remote_boot, remote_home, ssh
 from commands.programs.program_removal import remove_program
 from commands.programs.remote_boot import SYSTEMCTL
-from commands.programs.remote_home import FOLDER, WORK, Invitation
+from commands.programs.remote_home import FOLDER, STEP, WORK, Invitation
 from node import program
 from node.config import homes
 from node.disk import discard
 from node.errors import words
 from node.state import state_directory
-from node.update import UpdateError
+from node.update import UpdateError, switching
 from node.update.replacing import marked_lines
 from node.view.places import is_within
 from records.compat import NamedTuple
 
-READY, LEFT, GO = "ready", "left", "go"  # two kinds of answer, and the order between
+READY, STOPPED, LEFT = "ready", "stopped", "left"  # the kinds of answer, in order
+GO = "go"  # the order between two of them
+SILENCE_S = 24 * ssh.ALIVE_S  # Then the other machine is taken to be off or asleep.
 STATES = os.path.expanduser("~/.leoronic")
 PACKAGE_UNIT = "/usr/lib/systemd/user/leoronic.service"
 STATE_NAME = re.compile(  # as in docs/developers/storage.md
@@ -58,6 +61,7 @@ def fingerprint(cookie: bytes) -> str:
 def leave_here(arguments: Sequence[str]) -> int:
     """Name this machine's nodes, wait for the order, and remove everything."""
     invitation, plan = remote_home.read_plan()
+    invitation.await_turn()
     states = _own_states()
     if not (states and all(map(homes.is_in_use, states))):
         _refuse_foreign(remote_home.cookie_in_place(), plan["cookie"])
@@ -67,13 +71,45 @@ def leave_here(arguments: Sequence[str]) -> int:
             next(filter(os.path.exists, node["cookies"]), ""), plan["cookie"]
         )
         invitation.await_cluster(node["home"])
-    invitation.answer(READY, nodes)
-    if GO + "\n" not in sys.stdin:
-        return Refused.code
+    had_starter = _stop_on_order(invitation, nodes)
+    invitation.answer(STOPPED, None)
+    _await_order()
+    invitation.answer(STEP, "removing Leoronic")
     try:
-        return invitation.answer(LEFT, _remove_all(nodes, states, plan["cookie"]))
+        report = _remove_all(nodes, states, plan["cookie"], had_starter)
+        return invitation.answer(LEFT, report)
     except OSError as error:
         raise Refused(f"cannot remove {error.filename}: {words(error)}") from None
+
+
+def _stop_on_order(invitation: Invitation, nodes: list[NodeIdentity]) -> bool:
+    """Stop the nodes, or else let them work on. Return whether one started at boot."""
+    try:
+        invitation.answer(READY, nodes)
+        _await_order()
+        invitation.answer(STEP, "stopping Leoronic")
+        had_starter = not _has_other_machines() and _remove_starters()
+    except BaseException:  # a signal, too
+        for node in nodes:
+            if not node.get("is_draining"):
+                with suppress(CommandError):
+                    client.ask("undrain", home=node["home"])
+        raise
+    for node in nodes:
+        remote_home.stop_node(node["home"])
+    return had_starter
+
+
+def _await_order() -> None:
+    """Return at GO. Exit if the other half has ended, which tells the user why."""
+    received = b""
+    while received != GO.encode():
+        if not select.select([0], [], [], SILENCE_S)[0]:
+            raise Refused("the connection was silent for too long. Try again")
+        byte = os.read(0, 1)
+        if not byte:
+            raise SystemExit(Refused.code)
+        received = b"" if byte == b"\n" else received + byte
 
 
 # --- before the order -----------------------------------------------------------------
@@ -112,6 +148,7 @@ def _running_node(invitation: Invitation, state: str) -> NodeIdentity:
     if not homes.is_in_use(state):
         if not remote_home.cookie_in_place():
             raise Refused(f"{state} may have tasks. Start its node, and try again")
+        invitation.answer(STEP, "starting Leoronic, which may still have tasks")
         settings = {**invitation.settings(), **join_settings.load(FOLDER)}
         _provide_program()
         os.makedirs(WORK, exist_ok=True)
@@ -136,26 +173,28 @@ def _provide_program() -> None:
 
 
 def _remove_all(
-    nodes: list[NodeIdentity], states: list[str], ours: object
+    nodes: list[NodeIdentity], states: list[str], ours: object, had_starter: bool
 ) -> LeaveReport:
-    has_program = os.path.exists(f"{FOLDER}/comrade.py")
+    has_program = remote_home.has_program()
     cookies = {*remote_home.COOKIES, *(c for node in nodes for c in node["cookies"])}
     cookies = {path for path in cookies if _is_ours(path, ours)}
     # One outside the home directory may be on a server, where other machines use it.
     home = os.path.realpath(os.path.dirname(STATES))
     outside = {path for path in cookies if not is_within(os.path.realpath(path), home)}
     is_shared = _has_other_machines()
-    had_starter = not is_shared and _remove_starters()
-    for node in nodes:
-        remote_home.stop_node(node["home"])
+    if any(map(homes.is_in_use, states)):
+        raise Refused("its node was started again meanwhile. Try again")
+    if os.path.isdir(_discarded_state()):
+        _remove_tree(_discarded_state())
     kept = [note for state in states for note in _remove_state(state)]
     discard(join_settings.path_in(FOLDER))
     if is_shared:
         notes = [f"other machines use {STATES}, so the program and the cookie stay"]
     else:
-        notes = _remove_program() if has_program else []
-        for path in cookies - outside:
-            discard(path)
+        with remote_home.changing_program() if has_program else nullcontext():
+            notes = _remove_program() if has_program else []
+            for path in cookies - outside:
+                discard(path)
         notes += [f"the cookie {p} stays, since others may use it" for p in outside]
         for folder in STATES, FOLDER:
             with suppress(OSError):
@@ -188,8 +227,20 @@ def _remove_state(state: str) -> list[str]:
     others = [name for name in os.listdir(state) if not STATE_NAME.fullmatch(name)]
     if others and not is_default:
         return [f"the state in {state} stays, because {min(others)} may be yours"]
-    _remove_tree(state)
+    real = os.path.realpath(state)
+    with suppress(OSError):  # A mount point, for example, is emptied where it is.
+        os.rename(real, _discarded_state())
+        real = _discarded_state()
+    if os.path.islink(state):
+        discard(state)
+    _remove_tree(real)
     return []
+
+
+def _discarded_state() -> str:
+    """Return where a state goes for removal, so that no node starts on half of it."""
+    parent = os.path.dirname(join_settings.checked(os.environ).home)
+    return os.path.join(parent, ".leoronic_discarded." + homes.machine_id())
 
 
 def _remove_tree(top: str) -> None:
@@ -198,8 +249,7 @@ def _remove_tree(top: str) -> None:
         for path in (os.path.join(parent, name) for name in folders):
             if not os.path.islink(path):
                 os.chmod(path, 0o700)
-    shutil.rmtree(os.path.realpath(top))
-    discard(top)  # if it was a link
+    shutil.rmtree(top)
 
 
 def _remove_program() -> list[str]:
@@ -212,6 +262,7 @@ def _remove_program() -> list[str]:
         return [f"{FOLDER} stays, because it links to a folder that others may use"]
     notes = _save_marked_lines()
     discard(remote_home.GHOST_LOG)
+    shutil.rmtree(f"{FOLDER}/{switching.JOURNALS}", ignore_errors=True)
     for backup in sorted(glob.glob(glob.escape(remote_home.BACKUP) + "*")):
         if os.path.isdir(backup) and not os.path.islink(backup):
             remove_program(backup)
@@ -227,7 +278,8 @@ def _save_marked_lines() -> list[str]:
         if re.search(rb"(?m)^[ \t]*[^\s#:]", lines):
             os.makedirs(WORK, exist_ok=True)
             with open(os.path.join(WORK, MARKED_LINES_NAME), "ab") as file:
-                file.write(lines)
+                if not program.read(file.name).endswith(lines):
+                    file.write(lines)
             return [f"your marked lines are now in {file.name}"]
     return []
 

@@ -5,12 +5,13 @@ join_remote.py and leave_remote.py use this. They run from a temporary folder.
 
 from __future__ import annotations
 
+import fcntl
 import json
 import os
 import subprocess
 import time
-from contextlib import suppress
-from typing import Mapping
+from contextlib import contextmanager, suppress
+from typing import Iterator, Mapping
 
 from commands.port.errors import CommandError, Refused
 from commands.programs import client
@@ -22,6 +23,8 @@ from node.update.replacing import UpdateError, replace
 from records.compat import NamedTuple
 
 PLAN_NAME = "join.json"
+STEP = "step"  # the kind of answer that says what is being done
+INCOMPLETE = ".leoronic_incomplete"  # in FOLDER, while the program is copied or removed
 FOLDER = os.path.expanduser("~/leoronic")
 WORK = os.path.expanduser("~/leoronic-work")
 COOKIES = os.path.join(FOLDER, COOKIE_NAME), os.path.expanduser("~/" + COOKIE_NAME)
@@ -44,6 +47,22 @@ class Invitation(NamedTuple):
     def answer(self, kind: str, value: object) -> int:
         """Print an answer for the other machine."""
         return show(f"\n{self.mark} {kind} {json.dumps(value)}\n")
+
+    def await_turn(self) -> None:
+        """Wait for this account's earlier visits, and keep later ones out until exit.
+
+        A visit may work on after its ssh has ended. The lock is on the home directory,
+        because `leave` removes every file of ours.
+        """
+        deadline = time.monotonic() + START_S
+        with suppress(OSError):  # Some file systems cannot lock a directory.
+            home = os.open(os.path.dirname(FOLDER), os.O_RDONLY)
+            while not _try_lock(home):
+                if time.monotonic() > deadline:
+                    raise Refused("another join or leave is at work there. Try later")
+                self.answer(STEP, "waiting for an earlier join or leave")
+                time.sleep(POLL_S)
+        self.answer(STEP, "checking the machine")
 
     def settings(self) -> dict[str, str]:
         """Return the settings with which a node here meets the cluster."""
@@ -72,6 +91,7 @@ class Invitation(NamedTuple):
 
     def await_cluster(self, home: str = "") -> set[str]:
         """Wait until it does, or raise Refused."""
+        self.answer(STEP, "waiting until it reaches the other machines")
         deadline = time.monotonic() + JOIN_S
         while time.monotonic() < deadline:
             addresses = self.seen_nodes(home)
@@ -82,6 +102,14 @@ class Invitation(NamedTuple):
             f"its node cannot reach {' or '.join(self.peers)}; it keeps trying. "
             f"Open port {self.port} for TCP and UDP in the firewalls of both machines"
         )
+
+
+def _try_lock(descriptor: int) -> bool:
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
 
 
 def read_plan() -> tuple[Invitation, Mapping[str, object]]:
@@ -125,10 +153,30 @@ def cookie_in_place() -> str:
     return next(filter(os.path.exists, COOKIES), "")
 
 
+def is_incomplete() -> bool:
+    """Return whether the copying or the removal of the program was interrupted."""
+    return os.path.exists(f"{FOLDER}/{INCOMPLETE}")
+
+
+def has_program() -> bool:
+    """Return whether FOLDER has the program, or a part of it."""
+    return os.path.exists(f"{FOLDER}/comrade.py") or is_incomplete()
+
+
+@contextmanager
+def changing_program() -> Iterator[None]:
+    """Mark FOLDER as ours until a block has succeeded, whichever files it lacks."""
+    with suppress(OSError):  # A removal must work on a full disk too.
+        os.makedirs(FOLDER, exist_ok=True)
+        open(f"{FOLDER}/{INCOMPLETE}", "a").close()
+    yield
+    with suppress(OSError):
+        os.unlink(f"{FOLDER}/{INCOMPLETE}")
+
+
 def refuse_foreign_folder() -> None:
     """Raise Refused if FOLDER is something else of the user's."""
-    is_ours = os.path.exists(os.path.join(FOLDER, "comrade.py"))
-    if not is_ours and os.path.isdir(FOLDER) and os.listdir(FOLDER):
+    if not has_program() and os.path.isdir(FOLDER) and os.listdir(FOLDER):
         raise Refused(f"{FOLDER} exists and is not Leoronic. Move it away first")
 
 
@@ -136,7 +184,8 @@ def copy_program(backup: str = BACKUP) -> None:
     """Bring FOLDER to this version, and keep the files that it replaces."""
     refuse_foreign_folder()
     try:
-        replace(program.FOLDER, FOLDER, backup)
+        with changing_program():
+            replace(program.FOLDER, FOLDER, backup)
     except UpdateError as error:
         raise Refused(f"{FOLDER} was left as it is: {error}") from None
 

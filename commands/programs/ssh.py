@@ -93,10 +93,11 @@ class SshSession:
     """A running script. `ssh` is the command up to the host; empty for this machine.
 
     With `errors`, a file for ssh's stderr, the session is detached from the terminal.
+    A descriptor only redirects stderr, so ssh can still ask for a password.
     """
 
     def __init__(
-        self, ssh: Sequence[str], script: str, errors: IO[bytes] | None = None
+        self, ssh: Sequence[str], script: str, errors: IO[bytes] | int | None = None
     ) -> None:
         script = FRAME.format(
             begin=answering(BEGIN), mark=MARK, script=script, end=answering(END, "$?")
@@ -106,7 +107,7 @@ class SshSession:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=errors,
-            start_new_session=errors is not None,
+            start_new_session=not (errors is None or isinstance(errors, int)),
         )
         self._reader = AnswerReader()
         self._outgoing: SimpleQueue[bytes] = SimpleQueue()

@@ -8,15 +8,18 @@ from __future__ import annotations
 
 import getopt
 import json
+import os
 import shlex
 import shutil
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import Iterator, Mapping, Sequence
 
 from commands.port.errors import Refused, UsageError
 from commands.programs import client, ssh
-from commands.programs.remote_home import PLAN_NAME, Invitation
+from commands.programs.remote_home import PLAN_NAME, STEP, Invitation
+from commands.programs.step_line import StepLine
 from node import program
+from node.terminal import say
 from records.compat import NamedTuple
 
 CONNECT_S = 15
@@ -57,7 +60,8 @@ def parse(arguments: Sequence[str], names: list[str], usage: str) -> HostRequest
         options, hosts = getopt.gnu_getopt(words[:end], "", names)
     except getopt.GetoptError as error:
         raise UsageError(f"{error}. Usage: {usage}") from None
-    if not hosts or not all(hosts):
+    finds_hosts = dict(options).keys() == {"--fix"}
+    if not (hosts or finds_hosts) or not all(hosts):
         raise UsageError(f"name at least one machine. Usage: {usage}")
     return HostRequest(options, hosts, words[end + 1 : -1])
 
@@ -90,14 +94,21 @@ class SshVisit:
         script = REMOTE_SCRIPT.format(size=len(archive), option=option)
         self._check = " ".join(map(shlex.quote, ["ssh", *request.ssh_options, host]))
         self._archive, self._first = archive, ssh.Answer("", "", "")
-        self.session = ssh.SshSession(request.ssh_to(host), script)
+        self.progress = StepLine(host)
+        self.session = ssh.SshSession(
+            request.ssh_to(host), script, self.progress.errors
+        )
 
     def answer(self, kind: str) -> str:
         """Return its next answer, which is JSON. Raise Refused if it has failed."""
         try:
             if not self._first.kind:
                 self._first = self.session.begin(self._archive)
+                self.progress.step = "sending the program"
             answer = self.session.receive(WORK_S)
+            while answer.kind == STEP:
+                self.progress.step = json.loads(answer.text)
+                answer = self.session.receive(WORK_S)
         except TimeoutError:
             raise Refused("it does not answer") from None
         if answer.kind == kind:
@@ -114,8 +125,12 @@ def visiting(
     request: HostRequest, host: str, option: str, archive: bytes
 ) -> Iterator[SshVisit]:
     """Run the launcher with an option on a machine, for the duration of a block."""
+    if os.isatty(2):  # A whole line, because ssh may ask something below it.
+        say(f"connecting to {host}")
     visit = SshVisit(request, host, option, archive)
     try:
-        yield visit
-    finally:
-        visit.session.close()
+        with closing(visit.progress), closing(visit.session):
+            yield visit
+    except SystemExit:  # a signal
+        say(f"interrupted at {host}. To finish, repeat this command")
+        raise

@@ -14,11 +14,11 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Iterator, cast
 
 from commands.following.lookup import title
+from commands.machines.logins import LoginNode, lacks_views, login_of, takes_join
 from commands.machines.nodes import WAIT_S, KnownNode, known_nodes
 from commands.port.call import Call
 from commands.port.wording import counted
 from node.links.services import Service
-from node.view import abilities
 from records.compat import NamedTuple
 from records.lease import is_borrowed
 from records.units import format_duration
@@ -31,10 +31,9 @@ TASKS_EXAMINED = 200  # of the waiting ones, and of those whose results are not 
 NEW_STICK = "start it from a new image: leoronic_boot_image FILE"
 
 
-class NodeReport(KnownNode, total=False):
+class NodeReport(LoginNode, total=False):
     """A node's row, and what it answered. Only comrades send the second half."""
 
-    user: str  # the account that it runs as
     wall: float  # its wall clock; missing if it did not answer
     ahead: float  # by how many seconds that is ahead of ours
     stuck: str  # why it takes no tasks
@@ -99,13 +98,14 @@ async def doctor(call: Call) -> int:
             call.line(f"{report['name']}: {finding.problem}")
             for line in finding.remedy.splitlines():
                 call.line("    " + line)
+    here = call.core.executor.offer["address"]
     for report in reports:  # These are not problems: such a node only does less.
         for line in chain(
-            _note_on_views(report, bool(call.width)), _note_on_sleep(report)
+            _note_on_views(report, here, bool(call.width)), _note_on_sleep(report)
         ):
             call.line(line)
     verdict = counted(count, "problem") if count else "all is well"
-    viewless = sum(map(_lacks_views, reports))
+    viewless = sum(map(lacks_views, reports))
     if viewless and not count:
         verdict = f"no problems, but {viewless} cannot use other machines' programs"
     call.line(f"{counted(len(reports), 'node')}, {verdict}")
@@ -117,15 +117,10 @@ async def doctor(call: Call) -> int:
     return 1 if count else 0
 
 
-def _lacks_views(node: NodeReport) -> bool:
-    why = node.get("no_view")
-    return bool(why and why != abilities.IS_OFF and not is_borrowed(node["tags"]))
-
-
-def _note_on_views(node: NodeReport, is_plain: bool) -> Iterator[str]:
+def _note_on_views(node: NodeReport, here: str, is_plain: bool) -> Iterator[str]:
     from commands.machines import fixes  # An idle node does without it.
 
-    if _lacks_views(node):
+    if lacks_views(node):
         why = node["no_view"] or ""
         if is_plain:
             yield f"{node['name']} cannot use other machines' programs,"
@@ -135,7 +130,8 @@ def _note_on_views(node: NodeReport, is_plain: bool) -> Iterator[str]:
             yield "  It cannot use the programs of other machines."
         about = node.get("system", ""), node.get("user", ""), node.get("launcher", "")
         fix = fixes.for_views(why, fixes.NodeAccount(*about))
-        yield from fixes.explain(fix, f"leoronic_join --fix {_login(node)}")
+        shortcut = f"leoronic_join --fix {shlex.quote(login_of(node))}"
+        yield from fixes.explain(fix, shortcut if takes_join(node, here) else "")
 
 
 def _note_on_sleep(node: NodeReport) -> Iterator[str]:
@@ -147,11 +143,6 @@ def _note_on_sleep(node: NodeReport) -> Iterator[str]:
         fix = fixes.for_sleep(node["may_sleep"], node["user"])
         for command in fixes.with_sudo(fix.commands):
             yield from ("      " + line for line in command.splitlines())
-
-
-def _login(node: NodeReport) -> str:
-    user = node.get("user")
-    return shlex.quote(f"{user}@{node['address']}" if user else node["address"])
 
 
 async def _ask_for_report(call: Call, node: KnownNode) -> NodeReport:
@@ -179,7 +170,7 @@ def findings(node: NodeReport, nodes: list[NodeReport]) -> list[Problem]:
 
 def _unreachable(address: str, outcome: str, node: NodeReport | None = None) -> Problem:
     """Advise commands to type here: that machine may have no leoronic on its PATH."""
-    host = _login(node) if node else shlex.quote(address)
+    host = shlex.quote(login_of(node) if node else address)
     if outcome == "wrong_cookie":
         copy = f"scp .leoronic_cookie {host}:leoronic/"
         return Problem("it has a different cookie", copy)
@@ -240,7 +231,7 @@ def _check_version(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Proble
             NEW_STICK
             if node.get("diskless")
             else f"copy the newer folder to {node['name']}, then there: "
-            "leoronic_stop; bash leoronic",
+            "bash leoronic stop; bash leoronic",
         )
 
 

@@ -210,3 +210,21 @@ def test_the_number_of_known_nodes_is_bounded():
     assert B not in view.members
     view.hear(C, tags=["new"])
     assert view.members[C]["tags"] == ["new"]
+
+
+@pytest.mark.parametrize("address", ["10.0.0.5", "10.0.0.6"])
+def test_a_restarted_ghost_is_listed_once_and_is_forgotten_with_its_past(address):
+    view = View(c="a")
+    offer = dict(OFFER, name="tiny", address="10.0.0.5", lasting_id=GHOST)
+    view.write_ghost(GHOST, "", offer, 1)
+    for at in process(A), "":
+        view.advance(1)
+        view.write_ghost(F, at, dict(offer, address=address), 1)
+        view.refresh()
+        assert set(view.everyone()) == {A, C, F}
+    view.forget([F])
+    assert set(view.everyone()) == {A, C}
+    view.link(D)
+    view.gossip(lambda peer: True)
+    told = {f["id"] for peer, kind, f in view.sent if (peer, kind) == (D, "MEMBER")}
+    assert told == {A, C}

@@ -43,6 +43,14 @@ StrictHostKeyChecking no
 BatchMode yes
 LogLevel ERROR
 """
+KILL_ONCE = """
+import os
+def {function}(*arguments, real={function}):
+    if os.path.exists({flag!r}):
+        os.unlink({flag!r})
+        os.kill(os.getpid(), 9)
+    return real(*arguments)
+"""
 INTERACTIVE_HOST = """
 RemoteCommand tmux attach
 RequestTTY force
@@ -153,6 +161,95 @@ def test_leave_takes_over_and_removes_all_but_the_users_files(network):
     first.stop()
     first.start()
     assert first.ask("doctor")[0] == 0
+
+
+def kill_at(first, module, function):
+    """Have the next process that calls a function of join or leave die there."""
+    flag = first.top / f"kill at {function}"
+    flag.touch()
+    code = KILL_ONCE.format(function=function, flag=str(flag))
+    first.change_program("commands/programs/" + module, code)
+    return flag
+
+
+@pytest.mark.parametrize(
+    "module, function",
+    [
+        ("leave", "_forget"),
+        extra("leave_remote", "_remove_starters"),
+        extra("leave_remote", "_remove_tree"),
+        extra("leave_remote", "_what_stays"),
+    ],
+)
+def test_an_interrupted_leave_loses_nothing_and_leaves_no_twin(
+    network, module, function
+):
+    join, first, (second, _) = network
+    flag = kill_at(first, module, function)
+    assert join(second.address)[0] == 0
+    task = first.add("seq 100000", "worker:is " + second.address)
+    first.call("leoronic_wait", task)
+    assert join(second.address, verb="leave")[0] != 0 and not flag.exists()
+    if second.home.joinpath("control").exists():
+        assert "undrain " + second.address in join(second.address)[2]
+    else:
+        second.lan.move(second, 102)
+        assert join(second.address)[0] == 0
+    assert list(first.members()) == [first.address, second.address]
+    assert first.ask("doctor")[0] == 0
+    assert first.output(task).endswith(b"99999\n100000\n")
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize("role", [[], ["--ghost"]], ids=["comrade", "ghost"])
+def test_leave_can_be_repeated_until_nothing_is_left(network, role):
+    join, first, (second, third) = network
+    kill_at(first, "leave", "_forget")
+    kill_at(first, "leave_remote", "_remove_tree")
+    kill_at(first, "program_removal", "_is_ours")
+    assert join(*role, second.address)[0] == 0
+    codes = [join(second.address, verb="leave")[0] for _ in range(4)]
+    assert all(codes[:3]) and codes[3] == 0
+    assert not any((second.top / name).exists() for name in ("leoronic", ".leoronic"))
+    assert join(third.address)[0] == 0
+    assert list(first.members()) == [first.address, third.address]
+    assert first.ask("doctor")[0] == 0
+
+
+@pytest.mark.extra
+def test_doctor_does_not_miss_the_address_that_a_machine_had_at_the_join(network):
+    join, first, (second, _) = network
+    assert join(second.address)[0] == 0
+    first.kill9()
+    until("it is missed", lambda: b"not running there" in second.ask("doctor")[1])
+    first.lan.move(first, 101)
+    first.start()
+    until("it is back", lambda: first.address in second.ready())
+    assert b"all is well" in second.ask("doctor")[1]
+
+
+@pytest.mark.parametrize("at_ghost", [False, extra(True)])
+def test_fix_without_a_host_finds_the_machines_that_need_it(network, at_ghost):
+    join, first, (second, third) = network
+    first.change_program("node/view/abilities", "first_obstacle = lambda _: NO_DEVICE")
+    assert join(second.address)[0] == 0
+    code, _, err = join("--fix")
+    assert code == 1 and err.count("[y/N]") == 1
+    assert "modprobe fuse" in err and f"Run that on root@{second.address}?" in err
+    if at_ghost:
+        assert join("--ghost", third.address)[0] == 0
+        found = third.sh("leoronic__ask identity --viewless")[1]
+        assert json.loads(found) == ["root@" + second.address]
+        assert third.call("leoronic_doctor").count("join --fix") == 1
+
+
+@pytest.mark.extra
+def test_a_machine_works_on_if_leave_ends_after_it_has_taken_over(network):
+    join, first, (second, _) = network
+    assert join(second.address)[0] == 0
+    first.change_program("commands/programs/leave", "del GO")
+    assert "GO" in join(second.address, verb="leave")[2]
+    until("it takes tasks", lambda: second.address in first.ready())
 
 
 def test_leave_removes_nothing_through_a_linked_folder(network, tmp_path):
@@ -269,6 +366,8 @@ def test_unusual_login_settings_do_not_matter_or_are_reported(network, tmp_path)
 def test_obstacles_are_named_and_do_not_hold_up_other_machines(network):
     join, first, (second, third) = network
     assert join()[0] == join("--now", second.address)[0] == 2
+    code, out, err = join("--fix")
+    assert (code, out) == (0, "") and "needs a fix" in err
     folder = second.top / "leoronic"
     folder.mkdir()
     (folder / "thesis.txt").write_text("mine")

@@ -1,6 +1,8 @@
 """What `leave` removes from the program's folder."""
 
+import fcntl
 import os
+import sys
 import textwrap
 
 import pytest
@@ -42,6 +44,23 @@ def test_an_unchanged_program_goes_and_its_marked_lines_are_saved(folder):
     launcher.write_bytes(with_marked_lines(launcher.read_bytes(), b"echo up\n"))
     leave_remote._remove_program()
     assert leaves(folder.parent) == {"work/" + leave_remote.MARKED_LINES_NAME}
+
+
+def test_a_copy_that_was_interrupted_is_known_as_ours(folder, monkeypatch):
+    monkeypatch.setattr(program, "list_files", lambda *_: ["leoronic", "comrade.py"])
+    with monkeypatch.context() as patch, pytest.raises(SystemExit):
+        patch.setattr("node.update.switching.finish", sys.exit)
+        remote_home.copy_program(remote_home.BACKUP)
+    remote_home.copy_program(remote_home.BACKUP)
+    assert (folder / "comrade.py").exists() and not remote_home.is_incomplete()
+
+
+def test_a_visit_waits_for_one_that_is_still_at_work(folder, monkeypatch):
+    earlier, waits = os.open(folder.parent, os.O_RDONLY), []
+    fcntl.flock(earlier, fcntl.LOCK_EX)
+    monkeypatch.setattr("time.sleep", lambda _: waits.append(os.close(earlier)))
+    remote_home.Invitation("", "", [], "").await_turn()
+    assert len(waits) == 1
 
 
 def test_all_that_the_user_has_added_or_edited_stays(folder):
