@@ -25,7 +25,7 @@ BUSY_CORES = 0.5  # other programs that use this much need the processor
 QUIET_S = 30.0  # they must use less for this long before tasks continue
 COOLING_C = 5  # a hot machine must cool this far below the limit
 
-BY_USER = "leoronic_pause was called"
+BY_USER = "a user asked for it"
 OFF_HOURS = "outside LEORONIC_HOURS"
 ON_BATTERY = "running on battery"
 TOO_HOT = "hotter than LEORONIC_MAX_TEMP"

@@ -11,20 +11,26 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from cluster.scheduling import eligibility
-from cluster.scheduling.pairing import Pairing
+from cluster.scheduling.pairing import Pairing, Rule
 from commands.following import fetches, reasons
 from commands.machines.nodes import node_state
 from records.compat import NamedTuple
 from records.ended import CauseKind, was_returned
 from records.record import Phase, Record, Run, State
-from records.submitter import shown_requirement
+from records.submitter import Submitter, shown_requirement
 
 if TYPE_CHECKING:
     from cluster.core import Core
 
 SLOWER_SHARE = 0.8  # of another machine's speed; a smaller difference explains nothing
 SEARCHED_MAX, JOBS_MAX = 2000, 5  # of the unfinished ones, to explain an idle machine
-_PRESENT = {"was ": "is ", "did ": "does ", "would have finished ": "would finish "}
+_IT_LACKS = "it lacks "  # begins an objection that rests on an earlier run
+_PRESENT = {
+    "was ": "is ",
+    "did ": "does ",
+    "could not ": "cannot ",
+    "would have finished ": "would finish ",
+}
 
 
 class Excuse(NamedTuple):
@@ -44,7 +50,7 @@ BUSY = Excuse("was busy with other work", "busy")
 DRAINED = Excuse("was drained", "drained")
 FAILED = Excuse("had only failed attempts", "failed")
 FETCHING = Excuse("was still fetching", "fetching")
-LATER = Excuse("would have finished later", "too slow")
+LATER = Excuse("would have finished later", "not needed")  # It may be just as fast.
 LOST = Excuse("was not connected", "offline")
 OUTRUN = Excuse("was overtaken", "overtaken")
 PAUSED = Excuse("was paused", "paused")
@@ -157,12 +163,16 @@ def _lacks(what: list[str]) -> Excuse:
     return Excuse("lacks " + ", ".join(what), "lacks " + what[0])
 
 
+def _unable(why: str) -> Excuse:
+    return Excuse(f"could not run it ({why})", "could not run it")
+
+
 def _fate(record: Record, run: Run) -> Excuse:
     """Say why a run did not count."""
     if run.evidence.lack:
         return _lacks([run.evidence.lack])
     if run.evidence.void:
-        return Excuse(f"could not run it ({run.evidence.void})", "could not run it")
+        return _unable(run.evidence.void)
     if record.state is State.DELETED:
         return Excuse("was stopped", "stopped")
     if was_returned(run, CauseKind.TAKEN_BACK):
@@ -192,10 +202,20 @@ def _exclusion(core: Core, pairing: Pairing) -> Excuse | None:
     for resource, size_rule in eligibility.SIZE.items():
         if rule is size_rule:
             return _lacks(["the " + resource])
+    return _objection(core, pairing, rule)
+
+
+def _objection(core: Core, pairing: Pairing, rule: Rule) -> Excuse:
     text = reasons.shown_objection(core, rule.explain(pairing)[0])
-    if rule is eligibility.UNSEEN_FILES and worker.viewless:
+    submitter = pairing.needs.submitter or Submitter()
+    if rule is eligibility.UNSEEN_FILES and not submitter.server:
         return Excuse(f"lacks your files ({text})", "lacks your files")
-    return Excuse(f"was ruled out ({text})", "ruled out")
+    # A pool adds conditions that its user has not given.
+    if rule is eligibility.CONDITIONS and not submitter.is_pool:
+        return Excuse(f"was ruled out ({text})", "ruled out")
+    if text.startswith(_IT_LACKS):
+        return _lacks([text[len(_IT_LACKS) :]])
+    return _unable(text)
 
 
 def _delay(pairing: Pairing) -> Excuse | None:

@@ -11,6 +11,7 @@ from itertools import chain
 from typing import TYPE_CHECKING, Mapping, cast
 
 from cluster.replication.membership import GONE_SILENT_S, in_order
+from cluster.working.pausing import BY_USER
 from commands.port.call import Call
 from commands.port.columns import TextTable, cut
 from commands.port.errors import NoComrade, Refused
@@ -111,7 +112,11 @@ def table(
     entries = [[layout.line(each)] for each in cells]
     for row, entry in zip(rows, entries):
         if width and row["state"] == "paused":
-            entry.append(cut(printable(f"  paused: {row['paused']}"), width))
+            note = f"  paused: {row['paused']}"
+            advised = f"{note}. To end that: leoronic_resume {row['name']}"
+            if row["paused"] == BY_USER and len(advised) <= width:
+                note = advised
+            entry.append(cut(printable(note), width))
         if width and has_ways and row["resources"]:
             counts = (f"{name}={count}" for name, count in row["resources"].items())
             entry.append(cut("  resources: " + " ".join(counts), width))

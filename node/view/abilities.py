@@ -19,7 +19,7 @@ OLD_KERNEL = "its kernel is older than Linux 5.11"
 NO_DEVICE = "it may not open /dev/fuse"
 NO_NAMESPACES = "it may not create user namespaces"
 APPARMOR = "AppArmor restricts user namespaces"
-NO_OVERLAY = "its working directory cannot hold an overlay"
+NO_OVERLAY = "it was started on an unsuitable file system"
 NO_LISTENER = ways.NO_LISTENER
 NO_CTYPES = "its Python lacks ctypes"
 

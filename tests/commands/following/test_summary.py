@@ -120,6 +120,14 @@ def test_a_suitable_machine_is_explained_too(cluster, count, fetched, excuse):
     assert finish(cluster, start(cluster), *["old1"] * count).endswith("old2 " + excuse)
 
 
+def test_only_an_option_rules_a_machine_out(cluster):
+    own = cluster.worker("old1").lasting_id
+    cluster.add_job(1, submitter=Submitter(own, server="port 80"))
+    (excuse,) = idleness.excuses_now(cluster.core).values()
+    assert excuse.in_present == "idle: it cannot run it (it uses port 80 of old1)"
+    assert "old2 could not run it" in finish(cluster, start(cluster), "old1")
+
+
 def test_a_returned_run_gives_its_own_reason(cluster):
     cluster.add_job(2)
     client = start(cluster)
@@ -130,7 +138,7 @@ def test_a_returned_run_gives_its_own_reason(cluster):
 def test_excuses_are_shortened_before_a_name_is_left_out():
     idle = {idleness.LATER: ["old2"], idleness.PAUSED: ["old3"]}
     line = fitted("24 done in 20s", {"old1": 4, "laptop": 20}, idle, 70)
-    assert line == "24 done in 20s: laptop 20, old1 4; old2 too slow; old3 paused"
+    assert line == "24 done in 20s: laptop 20, old1 4; old2 not needed; old3 paused"
 
 
 @pytest.mark.parametrize("stem", ["old", "a-long-name-of-a-machine-", "計算機"])
