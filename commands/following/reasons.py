@@ -28,6 +28,7 @@ from cluster.scheduling.eligibility import (
     UNSEEN_FILES,
     disk_needed,
 )
+from cluster.scheduling.halting import is_halted
 from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.verdicts import ELSEWHERE
 from commands.following import fetches, lookup
@@ -38,7 +39,7 @@ from commands.port.wording import amount, counted, listed
 from commands.software.standard_tools import is_standard
 from conditions import Condition, ConditionKind
 from records.compat import NamedTuple
-from records.ended import OUTRUN, CauseKind, classify
+from records.ended import HALTED, OUTRUN, CauseKind, classify
 from records.keys import run_order
 from records.record import (
     LIVING,
@@ -102,13 +103,7 @@ def explanation(core: Core, record: Record, is_plain: bool = False) -> Iterator[
     `is_plain` merges the nodes that agree, and uses the guide's words. Otherwise the
     lines have the reference's terms, which scripts may look for.
     """
-    if record.state is State.FAILED and cause(record):
-        yield cause(record) + memory_advice(record)
-    if record.delivery_error:
-        yield "its results were not delivered: " + record.delivery_error
-        yield f"fetch them with: leoronic_get {record.shown} [DEST]"
-    elif record.is_away:
-        yield f"its results are on their way to {record.adder}"
+    yield from _outcome(record)
     fetchers = fetches.fetchers_for(core, [record])
     if fetchers:
         yield fetches.sentence(fetchers)
@@ -126,6 +121,18 @@ def explanation(core: Core, record: Record, is_plain: bool = False) -> Iterator[
         yield f"retried as {retry.shown}, which is {retry.state.value}"
     if record.state is State.WAITING:
         yield from _requirements(core, record, is_plain)
+
+
+def _outcome(record: Record) -> Iterator[str]:
+    if record.state is State.FAILED and cause(record):
+        yield cause(record) + memory_advice(record)
+    elif is_halted(record):
+        yield f"{HALTED}, because another task had failed"
+    if record.delivery_error:
+        yield "its results were not delivered: " + record.delivery_error
+        yield f"fetch them with: leoronic_get {record.shown} [DEST]"
+    elif record.is_away:
+        yield f"its results are on their way to {record.adder}"
 
 
 def _requirements(core: Core, record: Record, is_plain: bool) -> Iterator[str]:
@@ -291,7 +298,7 @@ def ending(record: Record) -> str:
     if record.state is State.FAILED:
         text = f"{name} {failure(record, run.get('node', ''))}"
     elif record.state is State.DELETED:
-        text = f"{name} was deleted"
+        text = f"{name} was {HALTED if is_halted(record) else 'deleted'}"
     else:
         text = f"{name} is {record.state.value}{where}"
     if record.delivery_error:

@@ -19,6 +19,7 @@ from commands.port.short_names import ShortNames, is_shown_as
 from commands.port.wording import quoted
 from node.links.services import Service
 from node.terminal import printable
+from node.view.abilities import NO_OVERLAY
 from node.wire import Why
 from records.compat import TypedDict
 from records.lease import is_borrowed
@@ -35,6 +36,11 @@ ORDER_S = 5.0  # for a node to confirm that it stops or drains
 GHOST_ANSWER_S = 0.1  # an answer to a ghost has left by then
 MEASURE_S = 0.02  # for this node to find out what is free
 QUIET_S = 1.0  # without a run; by then a grant that was under way has arrived
+# Scripts may compare these reasons, so --json keeps the words of earlier releases.
+JSON_REASONS: dict[str | None, str] = {
+    BY_USER: "leoronic_pause was called",
+    NO_OVERLAY: "its working directory cannot hold an overlay",
+}
 
 
 class NodeRow(TypedDict):
@@ -82,6 +88,9 @@ async def nodes(call: Call) -> None:
     await call.wait_for_change(call.core.now + MEASURE_S)
     if "json" in options:
         rows = list(node_rows(call.core, call.ghost).values())
+        for row in rows:
+            row["paused"] = JSON_REASONS.get(row["paused"], row["paused"])
+            row["no_view"] = JSON_REASONS.get(row["no_view"], row["no_view"])
         await call.print_all([json.dumps(rows) + "\n"])
         return
     heading, entries = table(call.core, call.width, has_ways=True)

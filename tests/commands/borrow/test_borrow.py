@@ -95,6 +95,8 @@ def test_results_come_home_despite_a_scancel_and_a_cut_tunnel(lab, home):
         film = library(home.directory, ["film"], 2_000_000)["film"]
         in_place = "leoronic_map --no-copy --on borrowed 'md5sum <film; : {}' -- 1 2"
         assert shell(home, in_place) == sums(film, film) and film not in stored(home)
+        pieces = "leoronic_map --on borrowed --pipepart film --block 1M cat | md5sum"
+        assert shell(home, pieces) == sums(film)
         assert list(home.states().values()).count("waiting") == 2
         assert borrow.interrupt() == 130
     lab.await_clean()

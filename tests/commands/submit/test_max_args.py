@@ -32,6 +32,7 @@ def test_halt_cancels_the_rest_which_resume_and_retry_then_run(caller):
     code, out, err = caller.sh("echo 1 >1; echo 5 >5\n" + line % "")
     assert (code, out) == (1, "1\n") and "cancelled 3 waiting tasks" in err
     assert "run the rest: leoronic_retry job" in err
+    assert "cancelled by --halt" in caller.check("leoronic_why 'job[5]'")
     assert caller.sh("echo 2 >2\n" + line % "--resume")[:2] == (1, "2\n")
     code, _, err = caller.sh("echo 3 >3; leoronic_retry job; leoronic_wait job")
     assert code == 1 and "cancelled 1 waiting task" in err
