@@ -6,11 +6,9 @@ from collections import deque
 from typing import Iterator, Sequence
 
 from commands.adding import option_parser
-from commands.port.other_tools import Counterpart, Topic, find_counterpart
+from commands.port.other_tools import WORDS_MAX, Counterpart, Topic, find_counterpart
 from commands.port.wording import quoted
 from leoronic.task_options import TaskOption
-
-WORDS_MAX = 100  # that are examined; only a program gives more options
 
 
 def advice_on_options(verb: str, args: Sequence[str]) -> Iterator[str]:

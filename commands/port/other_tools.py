@@ -8,7 +8,11 @@ from __future__ import annotations
 
 import re
 from enum import Enum
-from typing import Iterator, NamedTuple
+from typing import Iterator, NamedTuple, Sequence
+
+WORDS_MAX = 100  # that are examined; only a program gives more
+_OPERATOR = re.compile(r"\|\|?|&&|<|[12&]?>>?(?:&1|\S*\{[^\s{}]*\}\S*)?|(?:\{\S*)?;")
+_EXPANSION = re.compile(r"\$[A-Z_]{3,}(?:/\S*)?|\$\(.+\)")
 
 
 class Topic(Enum):
@@ -82,8 +86,12 @@ COUNTERPARTS = (
         ("--recstart", "TEXT", "write `--record-start TEXT`"),
         ("--recend", "TEXT", "use `--record-start` or `--record-lines`"),
         ("--cat --fifo", "", "with `--pipepart`, name the piece as `/dev/stdin`"),
-        ("--halt", "WHEN", "write `--halt` alone; running tasks then finish",
-         r"(now|soon)(,.*)?|never|-?\d+%?"),
+        ("--halt", "WHEN",
+         "write `--halt` alone. To end running tasks too, type: `leoronic_cancel last`",
+         r"(now|soon)(,.*)?|-?\d+%?"),
+        ("--halt", "now,success=1", "make it a failure: `--halt '! COMMAND {}'`",
+         r"(now|soon),success.*"),
+        ("--halt", "never", "not needed", "never|0"),
         ("--halt-on-error", "WHEN", "write `--halt` alone"),
         ("--joblog", "FILE",
          "not needed, even for `--resume`. For a log: `leoronic_get_queue --csv`"),
@@ -98,13 +106,14 @@ COUNTERPARTS = (
          "to see the commands, write `--dry-run`"),
         ("-q --quote", "", "not needed: several words are quoted, one is a line"),
         ("-r --no-run-if-empty", "", "not needed: blank lines are skipped"),
-        ("--shuf", "", "write: `shuf FILE | leoronic_map 'COMMAND'`"),
+        ("--shuf", "", "pipe the values through `shuf`"),
         ("--delay", "T", "there is none; to spare a server, write `--at-most 1`"),
         ("--memfree --memsuspend", "SIZE", "write `-m SIZE`"),
         ("--load", "LOAD", "not needed: each core gets one task"),
         ("--nice", "N", "write `'nice -n N COMMAND'`, or set LEORONIC_NICE for a node"),
         ("-S --sshlogin --slf --sshloginfile", "HOSTS",
-         "not needed after `leoronic_join USER@HOST`; `--on NODE` picks one"),
+         "leave it out to use all machines, or write `--on NODE` for one. For some, "
+         "write `--on TAG`, after typing on each: `leoronic_add_tag TAG`"),
         ("--onall --nonall --all", "", "type: `leoronic_run --everywhere 'COMMAND'`"),
         ("--trc --return --transferfile --tf --basefile --bf", "FILE",
          "not needed: files are sent, and results come back"),
@@ -119,6 +128,9 @@ COUNTERPARTS = (
         Topic.PLACEHOLDER,
         ("{%}", "", "use the task's number `{#}`; for a GPU of its own, `--needs gpu`",
          r"\{%\}"),
+        ("$PARALLEL_SEQ $PARALLEL_JOBSLOT", "", "use the task's number `{#}`",
+         r"\$\{?PARALLEL_(SEQ|JOBSLOT)\b\}?"),
+        ("{-1}", "", "count from the first list: `{1}`, `{2}`", r"\{-\d[./]{0,2}\}"),
         ("{=...=} {..} {+.} {##}", "",
          "use bash: `'x={}; COMMAND \"${x%.tar.gz}\"'`",
          r"\{\d*=.{1,200}?=\}|\{(/?\.\.\.?|\+[./]+|##)\}"),
@@ -139,7 +151,7 @@ COUNTERPARTS = (
         ("--nodelist -w --partition -p --constraint -C", "WHERE",
          "write `--on NODE` or `--on TAG`"),
         ("--nodes -N --ntasks", "N",
-         "a task has one machine; see `-c`, `--everywhere` and `leoronic_map`"),
+         "a task has one machine; for several tasks, use `leoronic_map`"),
         ("-n", "N", "for cores, write `-c N`; for several tasks, use `leoronic_map`",
          r"\d+"),
         ("--dependency", "afterok:ID", "write `--after ID`"),
@@ -149,7 +161,7 @@ COUNTERPARTS = (
         ("--export", "NAMES", "not needed for exported variables; or `--env NAME=V`"),
         ("--mail-type --mail-user", "TEXT", "write `--notify 'COMMAND'`"),
         ("--wrap", "", "not needed: `leoronic_add 'COMMAND'`"),
-        ("--wait -W", "", "`leoronic_run` waits"),
+        ("--wait -W", "", "use `leoronic_run`"),
         ("--pty", "", "tasks have no terminal; for a shell, use `ssh`"),
         ("--account -A --qos", "NAME", "not needed: jobs take turns"),
     ),
@@ -194,4 +206,24 @@ def about_placeholders(command: str) -> Iterator[str]:
         if row.topic is Topic.PLACEHOLDER:
             found = re.search(rf"(?<![$\\])(?:{row.values})", command)
             if found:
-                yield f"{found[0]} is left as text; {row.advice_for()}"
+                fate = "is not set" if found[0][0] == "$" else "is left as text"
+                yield f"{found[0]} {fate}; {row.advice_for()}"
+
+
+def about_quoted_syntax(words: Sequence[str]) -> str:
+    """Return a warning if a command of several words seems to expect a shell, or "".
+
+    GNU parallel joins the words without quotes. Before the first placeholder, a word
+    such as `>` is more likely a pattern.
+    """
+    for index, word in enumerate(words[1:WORDS_MAX], 1):
+        earlier = " ".join(words[:index])
+        if re.search(r"(?:^| )(?:\w*sh|-exec\w*|expr|eval|\w?awk)(?: |$)", earlier):
+            break
+        is_late = "{" in earlier + word
+        if _EXPANSION.fullmatch(word) or (_OPERATOR.fullmatch(word) and is_late):
+            return (
+                f"'{word}' is passed on as text. If it is meant for bash, put the "
+                "whole command into one pair of single quotes"
+            )
+    return ""

@@ -105,7 +105,7 @@ def _no_such_verb(word: str) -> UsageError:
     elif word in LAUNCHER_WORDS:
         advice = f"did you mean: leoronic --{word}"
     elif " " in word or shutil.which(word):
-        advice = "to run a program, begin with: leoronic_run or leoronic_map"
+        advice = "to run a program, use leoronic_run; for many values, use leoronic_map"
     else:
         guess = nearest(word, list(NAMES))
         advice = f"did you mean: {PREFIX}{guess}" if guess else "see: leoronic_help"

@@ -6,7 +6,7 @@ import re
 import shlex
 from functools import reduce
 from hashlib import sha256
-from itertools import product
+from itertools import product, takewhile
 from operator import mul
 from typing import Callable, Sequence, TypeVar
 
@@ -75,6 +75,8 @@ async def read_values(call: Call, options: Options) -> Values:
     values = await _read_rows(call, options)
     for advice in other_tools.about_placeholders(values.command):
         call.err(advice)
+    words = takewhile(lambda word: word not in ("--", *LIST_MARKS), options.words)
+    call.err(other_tools.about_quoted_syntax(list(words)))
     return _grouped(values, options.number("--max-args"))
 
 

@@ -260,4 +260,7 @@ def _omissions(
         made = [e.path for e in changes.entries if e.kind is not Kind.REMOVED]
         for pattern in patterns:
             if not any(_matches(path, [pattern]) for path in made):
-                yield f"--results {pattern} matches nothing that the task wrote"
+                note = f"--results {pattern} matches nothing that the task wrote"
+                if "*" not in pattern:  # In GNU parallel, it names a folder of outputs.
+                    note += ". To keep its output, write instead: 'COMMAND >FILE'"
+                yield note

@@ -89,6 +89,7 @@ def test_everyday_jobs_beside_a_machine_that_has_only_its_own_programs(type_):
             screen = type_(command)
             data = re.findall(r"(?m)^[\w. ]+$", shown)
             assert all(line in screen for line in data), (title, command)
+    assert "merged" in type_("leoronic logs --stderr 'pears[b.txt]'")
     type_(*commands("Recipes"), *commands("Closing the laptop"), "leoronic jobs")
 
     type_(
@@ -110,6 +111,7 @@ def test_the_slips_of_a_newcomer(type_):
     assert "Type it again" in type_("leoronic run --after parts true", code=1)
     assert "was added, but" in type_("leoronic add --name next --after parts true")
     assert "leoronic retry" in type_("leoronic pause", "leoronic why next")
+    assert "needs a fix" in type_("leoronic join --fix")
     assert "ssh old2" in type_("leoronic run --on old2 bash", code=2)
     assert "name or tag old22" in type_("leoronic add --name next --on old22 true")
     assert "cancelled 2 tasks" in type_("leoronic cancel next", "leoronic resume")

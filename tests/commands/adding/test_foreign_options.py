@@ -13,6 +13,7 @@ from commands.port.errors import UsageError
 from commands.programs import help as manual
 from commands.programs import other_tools_page
 from leoronic.task_options import TASK_OPTIONS, V1_5
+from node.advice import in_message
 from records.ways import Way
 from tests.support.every_way import in_ways
 from tests.support.helpers import CHECKOUT
@@ -35,6 +36,8 @@ REFUSED = {
     "map --joblog log": "not needed",
     "map --halt now,fail=1": "--halt alone",
     "map --halt=soon,fail=20%": "--halt alone",
+    "map --halt now,success=1": "! COMMAND",
+    "map -S old1,old2": "--on TAG",
     "map --block 1M": "--pipepart",
     "map --onall": "--everywhere",
     "map --everywhere": "leoronic_run",
@@ -94,6 +97,31 @@ def test_lines_of_gnu_parallel_that_work(line, commands):
 def test_other_replacement_strings_are_reported():
     found = other_tools.about_placeholders("a {%} {= s/a/b/ =} ${%} {1..3} '{a=1}'")
     assert [text.split(" is ")[0] for text in found] == ["{%}", "{= s/a/b/ =}"]
+    assert len([*other_tools.about_placeholders("{-1.} ${PARALLEL_SEQ}")]) == 2
+
+
+@pytest.mark.parametrize(
+    "line, warns",
+    [
+        ("cat {} '|' wc", True),
+        ("gzip -c {} '>'{}.gz", True),
+        ("echo {}';' date", True),
+        ("ls '$HOME'/{}", True),
+        ("grep -c '>' {}", False),
+        ("find {} -exec true ';'", False),
+        ("'cat {} | wc'", False),
+    ],
+)
+def test_syntax_that_only_gnu_parallel_would_give_to_bash_is_reported(line, warns):
+    words = "map", "--dry-run", "--no-send", *shlex.split(line), ":::", "|"
+    answer = OfflineComrade().ask(*words)
+    assert answer.code == 0 and ("as text" in "".join(answer.err)) == warns
+
+
+def test_all_advice_is_spelled_as_the_user_types():
+    for row in other_tools.COUNTERPARTS:
+        lead = "did you mean: " if row.topic is other_tools.Topic.VERB else "x; "
+        assert "leoronic_" not in in_message(lead + row.advice_for(), "leoronic ")
 
 
 @pytest.mark.parametrize(

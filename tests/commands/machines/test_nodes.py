@@ -64,8 +64,9 @@ def test_a_paused_node_says_why_in_nodes_top_and_why(comrade):
     why = comrade.core.executor.offer["paused"]
     task = comrade.add()
     shown = [comrade.client(verb, tty="1") for verb in ("nodes", "top")]
-    piped = comrade.client("nodes")
+    piped, as_json = comrade.client("nodes"), comrade.client("nodes", "--json")
     comrade.advance(0.5)
+    assert b'"paused": "leoronic_pause was called"' in as_json.answer.out
     assert why and all(f"  paused: {why}" in x.answer.out.decode() for x in shown)
     assert len(piped.answer.lines) == 2 and piped.answer.lines[1].split()[3] == "paused"
     assert piped.answer.err == [f"leoronic: old1 is paused: {why}"]
