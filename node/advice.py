@@ -40,8 +40,8 @@ _LEAD_CHARS_MAX = 80
 _FOREIGN = r"\bthere: .*|\(exit \d+\): .*?(?=; its results |$)"
 _QUOTED = r"""(?<!\w)(?:'[^']*'|"[^"]*"|`[^`]*`)"""
 # A command after a colon ends with its sentence, and any other with its clause.
-_SENTENCE = rf"(?:{_QUOTED}|.)*?(?=(?<=[^\s.])\. [A-Z]|, (?:or|and|then) |$)"
-_CLAUSE = rf"(?:{_QUOTED}|.)*?(?=(?<=[^\s.])[.,;] | (?:or|and|to) |$)"
+_SENTENCE = rf"(?s)(?:{_QUOTED}|.)*?(?=(?<=[^\s.])\. [A-Z]|, (?:or|and|then) |$)"
+_CLAUSE = rf"(?s)(?:{_QUOTED}|.)*?(?=(?<=[^\s.])[.,;] | (?:or|and|to) |$)"
 _COMMAND_START = (
     r"(?:(?<=: )|(?<=^  ))(?<!^leoronic: )(?=\w+=\S|(?:leoronic\w*|bash|chmod|cp"
     r"|export|kill|loginctl|mv|python3|rm|scancel|scp|source|ssh\S*|sudo|systemctl) )"

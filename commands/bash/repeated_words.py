@@ -59,7 +59,8 @@ def _single_places(line: syntax.Line) -> Iterator[tuple[str, str]]:
             yield "".join(words), "in an assignment"
         if known_programs.program_of(words[0]) in known_programs.INTERPRETERS:
             yield known_programs.inline_code(words) or "", "in a program's code"
-            yield "".join(words[1:2]), "in the name of a script"
+            script = next((w for w in words[1:] if not w.startswith("-")), "")
+            yield script, "in the name of a script"
 
 
 def _word_around(line: syntax.Line, marker: str) -> str:

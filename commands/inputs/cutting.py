@@ -60,7 +60,7 @@ class Cutter:
         self, file: io.BufferedReader, name: str, size: int, rules: CutRules
     ) -> None:
         self.header_bytes = 0  # known once `pieces` has begun
-        self._file, self._name, self._size, self._rules = file, name, size, rules
+        self._file, self._name, self._size, self.rules = file, name, size, rules
         self._block_bytes = rules.block_bytes or usual_block(size)
         self._sample = file.read(READ_BYTES)
         self._count = self._lines = 0  # the lines are counted only if records need it
@@ -76,7 +76,7 @@ class Cutter:
             if re.match(start, self._sample):
                 remedy = f"iconv -f {encoding} -t UTF-8 {word} >{word}.utf8"
                 return f"{name} is in {encoding}. Convert it first: {remedy}"
-        if self._rules.record_start == "@" and _FASTQ.match(self._sample):
+        if self.rules.record_start == "@" and _FASTQ.match(self._sample):
             return (
                 f"{name} is FASTQ, where a line of qualities may begin with @ too. "
                 "In place of --record-start, write: --record-lines 4"
@@ -88,7 +88,7 @@ class Cutter:
     def pieces(self) -> Iterator[tuple[int, int]]:
         """Yield where each piece starts and stops. A lone header makes an empty one."""
         self._file.seek(0)
-        if self._rules.has_header:
+        if self.rules.has_header:
             self._skip_line()
         start = self.header_bytes = self._file.tell()
         self._lines = 0
@@ -102,7 +102,7 @@ class Cutter:
 
     def _stop_after(self, offset: int) -> int:
         """Go to the end of the record that has the byte at an offset, and return it."""
-        file, rules = self._file, self._rules
+        file, rules = self._file, self.rules
         if rules.record_lines > 1:
             for at in range(file.tell(), offset, READ_BYTES):
                 self._lines += file.read(min(READ_BYTES, offset - at)).count(b"\n")
@@ -122,14 +122,14 @@ class Cutter:
         return bool(first)
 
     def _is_at_start(self) -> bool:
-        start = os.fsencode(self._rules.record_start)
+        start = os.fsencode(self.rules.record_start)
         found = self._file.read(len(start))
         self._file.seek(-len(found), os.SEEK_CUR)
         return found == start
 
     def warning(self) -> str:
         """After `pieces`: return a sign that the rules do not suit the file, or ''."""
-        name, rules = quoted(self._name), self._rules
+        name, rules = quoted(self._name), self.rules
         if self._lines % rules.record_lines:
             return (
                 f"the last record of {name} has only {self._lines % rules.record_lines}"

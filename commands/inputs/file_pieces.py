@@ -93,7 +93,9 @@ def _cut(cutter: Cutter, whole: Reference, pieces: list[Reference]) -> Iterator[
     for start, stop in cutter.pieces():
         if len(pieces) == PIECES_MAX:
             raise OSError(f"it makes over {PIECES_MAX:,} pieces. Give a larger --block")
-        pieces.append(piece_of_file(whole, cutter.header_bytes, start, stop))
+        pieces.append(
+            piece_of_file(whole, cutter.rules, cutter.header_bytes, start, stop)
+        )
         if time.monotonic() >= due:
             due = time.monotonic() + PROGRESS_S
             yield f"finding the records: {amount(stop)} of {amount(whole.size)}"

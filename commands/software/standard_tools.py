@@ -13,7 +13,7 @@ _STANDARD = frozenset(
     "pwd readlink realpath rev rm rmdir sed seq setsid sha1sum sha224sum sha256sum "
     "sha384sum sha512sum shuf sleep sort split stat stdbuf sync tac tail taskset tee "
     "test time timeout touch tr true truncate uname unexpand uniq unlink unxz uptime "
-    "wc which whoami xargs xzcat yes zcat".split()
+    "wc which whoami xargs xzcat yes zcat leoronic".split()
 )
 
 

@@ -16,6 +16,7 @@ from commands.following.task_list import TaskList
 from commands.inputs import hints
 from commands.inputs.recipe import recipe_of
 from commands.port.call import Call
+from commands.port.errors import UsageError
 from commands.port.wording import counted, listed
 from commands.submit import building, growing, pipepart, resuming, values
 from commands.submit.building import Built
@@ -51,6 +52,7 @@ async def map_(call: Call) -> int:
     notification = Notification(call, options)
     read = pipepart.read_pieces if "--pipepart" in options else values.read_values
     sweep = await read(call, options)
+    _check_halt(call, options, len(sweep.rows))
     home = building.home_of(call, options)
     prefix = building.name_prefix(sweep.command, home)
     resumes = "--resume" in options
@@ -64,8 +66,10 @@ async def map_(call: Call) -> int:
         )
     _warn_of_outdated(call, continuation.outdated)
     if continuation.reused or (resumes and continuation.replaced):
+        earlier = continuation.earlier
         label = str(earlier[0].label)
         _explain(call, earlier[0].label.name, continuation, options)
+        await resuming.warn_of_regrouping(call, earlier, sweep)
     else:
         name = options.name or building.new_name(call, prefix)
         label, continuation = building.label_for(call, name), afresh
@@ -85,6 +89,15 @@ async def map_(call: Call) -> int:
     finally:
         if built.rest is not None:
             built.rest.close()
+
+
+def _check_halt(call: Call, options: Options, count: int) -> None:
+    """The queue would forget cancelled tasks at once, and a retry would miss them."""
+    if "--halt" in options and count > call.core.queue.keep:
+        raise UsageError(
+            f"--halt takes at most {call.core.queue.keep:,} tasks. "
+            "Give each several values, with --max-args N"
+        )
 
 
 async def _earlier_tasks(

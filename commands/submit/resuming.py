@@ -18,6 +18,7 @@ from commands.following.task_list import TaskList
 from commands.inputs.choosing import existing_paths
 from commands.inputs.directory_listing import changed_since_fetched
 from commands.inputs.history import ABSENT, History
+from commands.inputs.recipe import recipe_of, values_of
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.submit.building import Built
@@ -98,13 +99,14 @@ async def continue_from(
     call: Call, earlier: TaskList, built: Built, values: Values, reruns_missing: bool
 ) -> Continuation:
     """Match tasks with earlier ones. `reruns_missing`: if their results are gone."""
+    earlier, outdated = await _without_other_cuts(call, earlier, values)
     comparison, lines = _Comparison(call, built, values), _Lines()
     for record in earlier:
         lines.add(record)
         await comparison.note(record)
         await call.checkpoint()
     await comparison.note_fetched()
-    reused, replaced, outdated, results = {}, {}, [], {}
+    reused, replaced, results = {}, {}, {}
     for row, task in enumerate(built.tasks):
         await call.checkpoint()
         index = lines.take(task)
@@ -129,6 +131,46 @@ async def continue_from(
         missing = {}
     paths = [path for each in missing.values() for path in each]
     return Continuation(earlier, reused, replaced, paths, outdated)
+
+
+async def _without_other_cuts(
+    call: Call, earlier: TaskList, values: Values
+) -> tuple[TaskList, list[Record]]:
+    """Leave out pieces of another file, version or size, and list the unfinished ones.
+
+    In one job with the new pieces, their outputs would overlap.
+    """
+    digests = {piece.digest for piece in values.pieces}
+    if not digests:
+        return earlier, []
+    same, unfinished = lookup.listing(call), []
+    for record in earlier:
+        piece = record.needs.piece
+        if piece and piece.digest in digests:
+            same.append(record)
+        elif piece and piece.name == values.pieces[0].name:
+            unfinished += [record] if record.state in UNFINISHED else []
+        await call.checkpoint()
+    return same, unfinished
+
+
+async def warn_of_regrouping(call: Call, earlier: TaskList, values: Values) -> None:
+    """Say so if the job that is continued has some of the values in other groups."""
+    first = earlier[0]
+    recipe = recipe_of(first.needs)
+    if not (values.is_grouped or (recipe and recipe.is_grouped)):
+        return
+    given = {value for row in values.rows for value in row}
+    groups = set(map(values.shown, range(len(values.rows))))
+    for record in earlier:
+        is_left_over = record.label == first.label and record.value not in groups
+        if is_left_over and not given.isdisjoint(values_of(record)):
+            call.err(
+                f"some values are in other groups now, so {first.label.name} has two "
+                "tasks and two outputs for them"
+            )
+            return
+        await call.checkpoint()
 
 
 def _line_of(task: Record | NewTask) -> tuple[str, str]:

@@ -12,7 +12,14 @@ from typing import Callable, Sequence, TypeVar
 
 from commands.adding.fields import check_command, check_count, check_line_count
 from commands.adding.options import Options
-from commands.bash.placeholders import SIMPLE, Fields, RowKind, join_words
+from commands.bash.placeholders import (
+    SIMPLE,
+    Fields,
+    PlaceholderError,
+    RowKind,
+    Template,
+    join_words,
+)
 from commands.port import other_tools
 from commands.port.call import Call
 from commands.port.errors import UsageError, invalid_argument
@@ -77,7 +84,10 @@ async def read_values(call: Call, options: Options) -> Values:
         call.err(advice)
     words = takewhile(lambda word: word not in ("--", *LIST_MARKS), options.words)
     call.err(other_tools.about_quoted_syntax(list(words)))
-    return _grouped(values, options.number("--max-args"))
+    size = options.number("--max-args")
+    if size <= 1:
+        return values
+    return await parse_aside(call, values.command, lambda: _grouped(values, size))
 
 
 def _group_fields(options: Options, words: Row, has_lists: bool) -> Fields:
@@ -92,18 +102,19 @@ def _group_fields(options: Options, words: Row, has_lists: bool) -> Fields:
 
 
 def _grouped(values: Values, size: int) -> Values:
-    if size <= 1 or values.fields is None:
-        return values
     if not values.is_grouped:
         raise UsageError("--max-args needs one list of values, not several or a table")
+    try:
+        slots = Template(values.command, values.fields).slots.values()
+    except PlaceholderError as error:
+        raise UsageError(str(error)) from None
     flat = [value for (value,) in values.rows]
-    rest, columns = len(flat) % size, values.fields.columns
-    for position in map(int, _POSITION.findall(values.command)):
-        if 0 < rest < position <= columns:
-            raise UsageError(
-                f"the command uses {{{position}}}, but only {counted(rest, 'value')} "
-                "would be left for the last task"
-            )
+    position = max((slot.column or 0 for slot in slots), default=0) + 1
+    if 0 < len(flat) % size < position:
+        raise UsageError(
+            f"the command uses {{{position}}}, but only "
+            f"{counted(len(flat) % size, 'value')} would be left for the last task"
+        )
     return values._replace(rows=[flat[i : i + size] for i in range(0, len(flat), size)])
 
 

@@ -29,10 +29,10 @@ def name_in_place(node: str, path: str, status: os.stat_result) -> str:
 
 
 def piece_of_file(
-    whole: Reference, header_bytes: int, start: int, stop: int
+    whole: Reference, rules: object, header_bytes: int, start: int, stop: int
 ) -> Reference:
-    """Return the reference to a piece of a file in place."""
-    digest = _name_of(whole.digest, header_bytes, start, stop)
+    """Return the reference to a piece. Other `rules` of cutting rename all."""
+    digest = _name_of(whole.digest, rules, header_bytes, start, stop)
     return whole._replace(
         digest=digest, header_bytes=header_bytes, start=start, stop=stop
     )

@@ -43,6 +43,7 @@ REFUSED = {
     "map --everywhere": "leoronic_run",
     "map -N2 echo {1} {2} :::": "only 1 value",
     "map -N2 echo ::: 1 :::": "one list",
+    r"map -N2 'echo \\{2}' :::": "only 1 value",
     "map :::": "bash -c {}",
     "run --all": "--everywhere",
     "run --mem=2G": "-m 2G",
@@ -61,6 +62,13 @@ def test_the_error_names_the_counterpart(line):
     answer = comrade.ask(*shlex.split(line), "true")
     assert answer.code == 2 and not comrade.core.queue.records.live
     assert REFUSED[line] in "".join(answer.err)
+
+
+def test_halt_is_refused_for_more_tasks_than_the_queue_remembers():
+    comrade = OfflineComrade()
+    comrade.core.queue.keep = 2
+    answer = comrade.ask(*"map --halt true -- 1 2 3".split())
+    assert answer.code == 2 and "--max-args" in answer.err[0]
 
 
 def test_all_foreign_options_are_named_at_once_and_none_of_the_commands():

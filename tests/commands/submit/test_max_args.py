@@ -24,6 +24,8 @@ def test_failures_name_their_values_and_only_their_tasks_run_again(caller):
     assert caller.sh("echo f >f\n" + line % "--resume")[:2] == (1, "e\nf\n")
     caller.check("echo c >'c d'; leoronic_retry job; leoronic_wait job")
     assert caller.check(line % "--resume" + "leoronic_logs job").split() == [*"abcef"]
+    code, out, err = caller.sh((line % "--resume").replace(" f\n", " f a\n"))
+    assert (code, out) == (0, "f\na\n") and "two outputs" in err
 
 
 @in_ways(Way.FULL)

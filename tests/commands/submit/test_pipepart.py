@@ -68,6 +68,8 @@ def test_attaching_resuming_and_retrying_keep_the_pieces(caller):
     assert caller.check(line % "--resume" + "leoronic_logs job") == "h\n1\nh\n2\nh\n3"
     (caller.top / "data").write_text("h\n4\n5\n6")
     assert caller.check(line % "--resume") == "h\n4\nh\n5\nh\n6"
+    larger = (line % "--resume").replace("--block 1", "--block 9")
+    assert caller.check(larger + "leoronic_logs job") == "h\n4\n5\n6" * 2
 
 
 @in_ways(Way.FULL)
