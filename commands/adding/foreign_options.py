@@ -6,13 +6,26 @@ from collections import deque
 from typing import Iterator, Sequence
 
 from commands.adding import option_parser
-from commands.port.other_tools import WORDS_MAX, Counterpart, Topic, find_counterpart
+from commands.port.other_tools import (
+    ON_EACH,
+    WORDS_MAX,
+    Counterpart,
+    Topic,
+    find_counterpart,
+)
 from commands.port.wording import quoted
 from leoronic.task_options import TaskOption
 
 
-def advice_on_options(verb: str, args: Sequence[str]) -> Iterator[str]:
-    """Yield a message for each of a call's options that is another tool's or verb's."""
+def advice_on_options(verb: str, args: Sequence[str]) -> list[str]:
+    """Return a message for each option of a call that is another tool's or verb's."""
+    advice = dict(_advice_by_name(verb, args))
+    # That advice replaces the whole line, so the rest would mislead.
+    on_each = [advice[name] for name in ON_EACH.split() if name in advice]
+    return on_each or list(advice.values())
+
+
+def _advice_by_name(verb: str, args: Sequence[str]) -> Iterator[tuple[str, str]]:
     words = deque(args[:WORDS_MAX])
     while words and words[0].startswith("-") and words[0].strip("-"):
         word = words.popleft()
@@ -22,9 +35,9 @@ def advice_on_options(verb: str, args: Sequence[str]) -> Iterator[str]:
         own = option_parser.meaning_of(verb, name)
         row = _counterpart(verb, name, value, own)
         if row is not None and own and name in (own.spelling, own.also):
-            yield f"{name} {quoted(value)}: {row.advice_for(value)}"
+            yield name, f"{name} {quoted(value)}: {row.advice_for(value)}"
         elif row is not None:
-            yield f"option {name} not recognized; {row.advice_for(value)}"
+            yield name, f"option {name} not recognized; {row.advice_for(value)}"
         elif own is None:
             yield from _of_other_verb(name)
             return
@@ -49,8 +62,8 @@ def _counterpart(
     return None if row is None or (is_ours and row.values == ".*") else row
 
 
-def _of_other_verb(name: str) -> Iterator[str]:
+def _of_other_verb(name: str) -> Iterator[tuple[str, str]]:
     for verb in ("map", "run"):
         option = option_parser.meaning_of(verb, name)
         if option is not None and option.spelling == name:
-            yield f"option {name} not recognized; it belongs to: leoronic_{verb}"
+            yield name, f"option {name} not recognized; it belongs to: leoronic_{verb}"

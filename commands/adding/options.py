@@ -27,7 +27,7 @@ class Options:
 
     def __init__(self, call: Call, verb: str) -> None:
         self.verb = verb
-        advice = list(advice_on_options(verb, call.args))
+        advice = advice_on_options(verb, call.args)
         for message in advice[:-1]:
             call.err(message)
         if advice:
@@ -135,7 +135,7 @@ class Options:
             if value is None:
                 raise UsageError(
                     f"--env {name}: that variable is not set. Set it, or write "
-                    f"--env {name}=VALUE"
+                    f"--env {name}=VALUE. An exported function needs no --env"
                 )
             variables[name] = value
         return variables

@@ -1,8 +1,8 @@
 """Finding where --pipepart cuts a file. Everything here may block.
 
 A piece has a block's bytes, and then the rest of the record that the next byte is in.
-GNU parallel cuts at the same places. Only the bytes near each cut are read, unless
-records have a number of lines: no other sign marks their ends, so all are counted.
+Only the bytes near each cut are read, unless a record has a number of lines or a piece
+has a number of records. Then all lines must be counted.
 """
 
 from __future__ import annotations
@@ -46,6 +46,7 @@ class CutRules(NamedTuple):
     record_lines: int = 1
     record_start: str = ""
     has_header: bool = False
+    records: int = 0  # in each piece, in place of a block
 
 
 def usual_block(file_bytes: int) -> int:
@@ -93,25 +94,48 @@ class Cutter:
         start = self.header_bytes = self._file.tell()
         self._lines = 0
         while start < self._size or (start and not self._count):
-            stop = self._stop_after(min(start + self._block_bytes, self._size - 1))
+            stop = self._stop_of(start)
             if stop <= start < self._size:
                 raise OSError("it became shorter while it was read")
             self._count += 1
             yield start, stop
             start = stop
 
-    def _stop_after(self, offset: int) -> int:
-        """Go to the end of the record that has the byte at an offset, and return it."""
-        file, rules = self._file, self.rules
-        if rules.record_lines > 1:
+    def _stop_of(self, start: int) -> int:
+        """Go from the start of a piece to its end, and return that."""
+        rules = self.rules
+        if not rules.records:
+            self._skip_to(min(start + self._block_bytes, self._size - 1))
+        elif not rules.record_start:
+            self._skip_lines(rules.records * rules.record_lines - 1)
+        records = rules.records if rules.records and rules.record_start else 1
+        while records and self._skip_line():
+            if not self._lines % rules.record_lines and self._is_at_start():
+                records -= 1
+        return min(self._file.tell(), self._size)
+
+    def _skip_to(self, offset: int) -> None:
+        file = self._file
+        if self.rules.record_lines > 1:
             for at in range(file.tell(), offset, READ_BYTES):
                 self._lines += file.read(min(READ_BYTES, offset - at)).count(b"\n")
         else:
             file.seek(offset)
-        while self._skip_line():
-            if not self._lines % rules.record_lines and self._is_at_start():
+
+    def _skip_lines(self, count: int) -> None:
+        """Skip the whole lines in the buffer at once, until only a few remain."""
+        target = self._lines + count
+        while self._lines < target:
+            data = self._file.peek()
+            whole = data.count(b"\n")
+            if self._lines + whole >= target:
                 break
-        return min(file.tell(), self._size)
+            self._lines += whole
+            self._file.seek(data.rfind(b"\n") + 1, os.SEEK_CUR)
+            if not self._skip_line():
+                return
+        while self._lines < target and self._skip_line():
+            pass
 
     def _skip_line(self) -> bool:
         """Go to the start of the next line; return False at the end of the file."""
@@ -135,13 +159,14 @@ class Cutter:
                 f"the last record of {name} has only {self._lines % rules.record_lines}"
                 f" of {rules.record_lines} lines"
             )
-        if self._count == 1 and self._size > 2 * self._block_bytes + BLOCK_BYTES_MIN:
+        is_large = self._size > 2 * self._block_bytes + BLOCK_BYTES_MIN
+        if self._count == 1 and is_large and not rules.records:
             sign = rules.record_start and f" that begins with {rules.record_start}"
             return f"{name} stays one piece, since it has no further line{sign}"
         if self._count <= 1 or rules.record_start or rules.record_lines > 1:
             return ""
         remedy = "To keep its records whole, add:"
-        if _FASTQ.match(self._sample):
+        if _FASTQ.match(self._sample) and (rules.records or 1) % 4:
             return f"{name} looks like FASTQ. {remedy} --record-lines 4"
         if _FASTA.match(self._sample):
             return f"{name} looks like FASTA. {remedy} --record-start '>'"

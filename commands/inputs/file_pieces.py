@@ -92,7 +92,7 @@ def _cut(cutter: Cutter, whole: Reference, pieces: list[Reference]) -> Iterator[
     due = time.monotonic() + PROGRESS_S
     for start, stop in cutter.pieces():
         if len(pieces) == PIECES_MAX:
-            raise OSError(f"it makes over {PIECES_MAX:,} pieces. Give a larger --block")
+            raise OSError(f"it makes over {PIECES_MAX:,} pieces. Ask for larger ones")
         pieces.append(
             piece_of_file(whole, cutter.rules, cutter.header_bytes, start, stop)
         )

@@ -52,8 +52,10 @@ def _rows(topic: Topic, *rows: tuple[str, ...]) -> list[Counterpart]:
     return [Counterpart(topic, *row) for row in rows]
 
 
+ON_EACH = "--onall --nonall --all"
 _NO_SIZE = r"(?:-*[A-Za-z]|\.*/).*"
 _ONE_FILE = "`--pipepart FILE 'COMMAND'`"
+_TAGGED = r"""write `'set -o pipefail; COMMAND {} | awk -v t="{}\t" "{print t \$0}"'`"""
 # fmt: off
 COUNTERPARTS = (
     *_rows(
@@ -69,12 +71,18 @@ COUNTERPARTS = (
          _NO_SIZE),
         ("-I", "TEXT", "not needed: write `{}` for the value"),
         ("-i{} --replace", "", "not needed: write `{}` for the value"),
-        ("-a --arg-file", "FILE", "write `'COMMAND' :::: FILE`"),
-        ("--delimiter", "C", "give one value on each line, or use `-0`"),
-        ("-d", "C", "give one value on each line, or use `-0`; STORAGE is `-d 2G`",
+        ("-a --arg-file", "FILE", "write `'COMMAND' :::: FILE`; more files may follow"),
+        ("--delimiter", "C", "pipe the values through `tr C '\\n'`"),
+        ("-d", "C", "pipe the values through `tr C '\\n'`; STORAGE is `-d 2G`",
          r"\W|\\.+"),
         ("--link --xapply", "", "write `:::+` before each further list"),
-        ("-C --colsep", "C", "write `--csv FILE --separator C`; FILE may be `-`"),
+        ("-C --colsep", "C",
+         "write `--csv FILE --separator C` with `--header` or `--no-header`, and no "
+         "`::::`. FILE may be `-`"),
+        ("-C --colsep", "' '", "use bash: `'read -r a b <<<{}; COMMAND \"$a\" \"$b\"'`",
+         r"( |\\s)\+?"),
+        ("--trim", "lr", "use bash: `'read -r x <<<{}; COMMAND \"$x\"'`"),
+        ("--skip-first-line", "", "pipe the values through `tail -n +2`"),
         ("--header", ":", "write `--header` alone, with `--csv` or `--pipepart`",
          r":|\d+"),
         ("--pipe --spreadstdin --round-robin", "",
@@ -97,8 +105,8 @@ COUNTERPARTS = (
          "not needed, even for `--resume`. For a log: `leoronic_get_queue --csv`"),
         ("--resume-failed --retry-failed", "",
          "write `--resume`, or type: `leoronic_retry JOB`"),
-        ("--tag", "", "print the value in the command: `'echo {}; COMMAND {}'`"),
-        ("--tagstring", "TEXT", "print it in the command: `'echo {}; COMMAND {}'`"),
+        ("--tag", "", _TAGGED),
+        ("--tagstring", "TEXT", _TAGGED),
         ("--files", "", "redirect in the command: `'COMMAND {} >{#}.out'`"),
         ("-u --ungroup --lb --line-buffer --linebuffer --group", "",
          "leave it out: outputs keep their order, and the first is live"),
@@ -107,14 +115,16 @@ COUNTERPARTS = (
         ("-q --quote", "", "not needed: several words are quoted, one is a line"),
         ("-r --no-run-if-empty", "", "not needed: blank lines are skipped"),
         ("--shuf", "", "pipe the values through `shuf`"),
-        ("--delay", "T", "there is none; to spare a server, write `--at-most 1`"),
+        ("--delay", "T", "to space the tasks, write `--at-most 1 'sleep T; COMMAND'`"),
         ("--memfree --memsuspend", "SIZE", "write `-m SIZE`"),
         ("--load", "LOAD", "not needed: each core gets one task"),
         ("--nice", "N", "write `'nice -n N COMMAND'`, or set LEORONIC_NICE for a node"),
         ("-S --sshlogin --slf --sshloginfile", "HOSTS",
-         "leave it out to use all machines, or write `--on NODE` for one. For some, "
-         "write `--on TAG`, after typing on each: `leoronic_add_tag TAG`"),
-        ("--onall --nonall --all", "", "type: `leoronic_run --everywhere 'COMMAND'`"),
+         "leave it out to use all machines, or write `--on NODE` for one. To spare a "
+         "machine until you undrain it, first type: `leoronic_drain NODE`"),
+        (ON_EACH, "",
+         "type: `leoronic_run --everywhere 'COMMAND'`. For only some machines, type "
+         "for each: `leoronic_run --on NODE 'COMMAND'`"),
         ("--trc --return --transferfile --tf --basefile --bf", "FILE",
          "not needed: files are sent, and results come back"),
         ("--transfer --cleanup", "", "not needed: files are sent, and removed again"),
@@ -122,7 +132,7 @@ COUNTERPARTS = (
         ("--tmpdir", "DIR", "not needed: each node keeps its tasks' outputs"),
         ("--bg --semaphore", "", "write `--no-wait`, or use `leoronic_add`"),
         ("--plus", "", "use bash: `'x={}; COMMAND \"${x%.tar.gz}\"'`"),
-        ("--gnu --citation --no-notice", "", "not needed"),
+        ("--gnu --citation --no-notice --compress --filter-hosts", "", "not needed"),
     ),
     *_rows(
         Topic.PLACEHOLDER,

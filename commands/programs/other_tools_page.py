@@ -18,7 +18,8 @@ These work as in GNU parallel: `:::`, `:::+`, `::::`, `{}`, `{.}`, `{/}`, `{//}`
 `--bar`, `--eta`, `--progress` and `--will-cite` are accepted and change nothing.
 
 These differ: `--results` chooses which files come back. `--retries` counts the attempts
-after the first. `--csv` takes a file. `--resume` needs no log, and repeats failures.
+after the first, and each one's output is printed; `leoronic_logs` has only the last.
+`--csv` takes a file. `--resume` needs no log, and repeats failures.
 With `-N`, a word such as `out/{}` is repeated for each value. A bare number is seconds
 or bytes, where Slurm takes minutes or megabytes. Any failure gives the exit code 1."""
 

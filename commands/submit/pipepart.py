@@ -18,13 +18,17 @@ from conditions import ConditionKind
 from records.record import NewTask
 
 _EXCLUDED = {
-    "--max-args": "For N lines in each piece, write: --record-lines N --block 1",
     "--csv": "Give only one",
     "--separator": "Pieces are cut between lines",
     "-0": "Pieces are cut between lines",
     "-i": "Standard input is the piece",
     "-n": "Standard input is the piece",
 }
+_ALTERNATIVES = (
+    ("--record-lines", "--record-start"),
+    ("--header", "--no-header"),
+    ("--block", "--max-args"),
+)
 # The node would open its own descriptor, not the shell's.
 _STREAM = re.compile(r"-|/+(?:dev/(?:stdin|fd/.*)|proc/self/.*)")
 _VALUE = re.compile(r"(?<![^\s<>/'])\{[./]{0,2}\}")
@@ -75,7 +79,7 @@ def _check(options: Options) -> None:
             "--pipepart takes one file and no values. "
             "Write: leoronic_map --pipepart FILE 'COMMAND'"
         )
-    for pair in ("--record-lines", "--record-start"), ("--header", "--no-header"):
+    for pair in _ALTERNATIVES:
         if all(option in options for option in pair):
             raise UsageError("give only one of %s and %s" % pair)
 
@@ -87,4 +91,6 @@ def _rules(options: Options) -> CutRules:
     if "--record-start" in options and (not start or "\n" in start):
         raise invalid_argument("--record-start", start, "Write how a line begins")
     lines = options.number("--record-lines") or 1
-    return CutRules(block, lines, start, "--header" in options)
+    return CutRules(
+        block, lines, start, "--header" in options, options.number("--max-args")
+    )

@@ -262,5 +262,6 @@ def _omissions(
             if not any(_matches(path, [pattern]) for path in made):
                 note = f"--results {pattern} matches nothing that the task wrote"
                 if "*" not in pattern:  # In GNU parallel, it names a folder of outputs.
-                    note += ". To keep its output, write instead: 'COMMAND >FILE'"
+                    note += ". To save a map's outputs, drop it and write: "
+                    note += "'mkdir -p out; COMMAND >out/{#}'"
                 yield note

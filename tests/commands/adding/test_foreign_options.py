@@ -2,11 +2,13 @@
 
 import re
 import shlex
+import subprocess
 
 import pytest
 
 from commands.adding import option_parser
 from commands.adding.foreign_options import advice_on_options
+from commands.bash.placeholders import Fields, Template
 from commands.inputs.slurm_scripts import ignored_directives
 from commands.port import other_tools
 from commands.port.errors import UsageError
@@ -37,7 +39,7 @@ REFUSED = {
     "map --halt now,fail=1": "--halt alone",
     "map --halt=soon,fail=20%": "--halt alone",
     "map --halt now,success=1": "! COMMAND",
-    "map -S old1,old2": "--on TAG",
+    "map -S old1,old2": "--on NODE",
     "map --block 1M": "--pipepart",
     "map --onall": "--everywhere",
     "map --everywhere": "leoronic_run",
@@ -75,6 +77,20 @@ def test_all_foreign_options_are_named_at_once_and_none_of_the_commands():
     words = "-j 4 -k --tag --name -X --joblog=log make -P4".split()
     named = [text.split()[1] for text in advice_on_options("map", words)]
     assert named == ["-j", "--tag", "--joblog"]
+    assert len(advice_on_options("map", "--tag --nonall -S a,b date".split())) == 1
+
+
+@pytest.mark.parametrize(
+    "option, command, printed",
+    [
+        (["--tag"], r"printf '1\n2\n%.0s'", "a &|\t1\na &|\t2\n"),
+        (["--colsep", " "], "printf %s.", "a.&|."),
+    ],
+)
+def test_advised_lines_do_what_the_option_did(option, command, printed):
+    advised = re.search("'(.*)'$", advice_on_options("map", option)[0])[1]
+    line = Template(advised.replace("COMMAND", command), Fields()).fill(1, ["a &|"])
+    assert subprocess.check_output(["bash", "-c", line], text=True) == printed
 
 
 @pytest.mark.parametrize("verb", ["run", "map", "add", "submit"])

@@ -5,6 +5,7 @@ import gzip
 import io
 import lzma
 import random
+import re
 import subprocess
 
 import pytest
@@ -67,6 +68,22 @@ def test_the_pieces_are_whole_records_and_add_up_to_the_file(rules, monkeypatch)
 def test_a_header_begins_every_piece_and_is_no_record(data, expected):
     assert pieces_of(data, block_bytes=1, record_lines=2, has_header=True) == expected
     assert pieces_of(data, block_bytes=4, has_header=True) == expected
+
+
+@pytest.mark.parametrize(
+    "rules, record",
+    [
+        ({}, rb"[^\n]*\n?"),
+        ({"record_lines": 3}, rb"(?:[^\n]*\n?){3}"),
+        ({"record_start": ">"}, rb"(?s).*?(?:\n(?=>)|\Z)"),
+    ],
+)
+def test_a_piece_may_have_a_number_of_records(rules, record):
+    for data in (*AWKWARD.values(), FORMATS["fasta"].make(50_000) + b"x" * 20_000):
+        records = list(filter(None, re.findall(record, data)))
+        for n in (1, 2, 150, 9999):
+            groups = [b"".join(records[i : i + n]) for i in range(0, len(records), n)]
+            assert pieces_of(data, records=n, **rules) == groups
 
 
 @pytest.mark.medium

@@ -84,7 +84,7 @@ def test_files_and_options_that_make_no_task(caller):
     caller.expect_ways()
     caller.check("touch empty; seq 9 >data; gzip -k data; mkfifo fifo")
     assert caller.check("leoronic_map --pipepart empty cat") == ""
-    line = "leoronic_map --dry-run --pipepart data --block 9 xargs -I{} echo {#} {}"
+    line = "leoronic_map --dry-run --pipepart data -N5 xargs -I{} echo {#} {}"
     assert caller.check(line).count("xargs '-I{}' echo") == 2
     for words, sign in {
         "data.gz cat": "gzip -dc data.gz",
@@ -93,7 +93,7 @@ def test_files_and_options_that_make_no_task(caller):
         "<(seq 3) cat": "to a file first",
         "/proc/cpuinfo cat": "size of",
         "data --block 0 cat": "--block",
-        "data -N 2 cat": "--record-lines",
+        "data -N 2 --block 9 cat": "only one",
         "data --after x cat": "leoronic_wait",
         "data cat ::: a": "no values",
     }.items():
