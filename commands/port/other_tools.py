@@ -95,7 +95,7 @@ COUNTERPARTS = (
         ("--recend", "TEXT", "use `--record-start` or `--record-lines`"),
         ("--cat --fifo", "", "with `--pipepart`, name the piece as `/dev/stdin`"),
         ("--halt", "WHEN",
-         "write `--halt` alone. To end running tasks too, type: `leoronic_cancel last`",
+         "write `--halt` alone. To end running tasks too, type: `leoronic_cancel JOB`",
          r"(now|soon)(,.*)?|-?\d+%?"),
         ("--halt", "now,success=1", "make it a failure: `--halt '! COMMAND {}'`",
          r"(now|soon),success.*"),
