@@ -145,6 +145,10 @@ async def _await_all(
 async def _everything(call: Call, unwaited: set[str]) -> TaskList:
     """Return the unfinished tasks, and those of this shell with something to report."""
     records = lookup.listing(call, call.core.scheduler.unfinished)
+    for record in lookup.listing(call).add_keys(call.core.deliveries.away):
+        if record.state is State.DONE and call.core.is_coming(record):
+            records.append(record)  # For the user, it is unfinished until delivered.
+        await call.checkpoint()
     for record in lookup.newest_tries(call, unwaited.difference(records.keys)).by_age():
         has_report = record.is_away or record.brought not in ("", HOME)
         if record.state is State.FAILED or (record.state is State.DONE and has_report):

@@ -4,8 +4,10 @@ import json
 
 import pytest
 
+from cluster.contents.due_results import Delivery
 from records.checks import canonical
-from records.record import Phase
+from records.needs import Needs, Workspace
+from records.record import NewTask, Phase
 from tests.support.helpers import cpu_s
 from tests.support.offline_comrade import OfflineComrade, task, with_each_state
 
@@ -50,6 +52,21 @@ def test_a_task_that_a_shell_added_counts_until_it_has_been_waited_for(mixed):
     mixed.ask("retry", "a")
     mixed.end("a.r1")
     assert mixed.ask("wait").code == 0
+
+
+def test_another_shell_waits_for_results_that_are_being_delivered(comrade):
+    core, needs = comrade.core, Needs(workspace=Workspace())
+    key, run = f"1-{core.me.writer}", f"1.1.{core.me.writer}.1"
+    new = NewTask("x", needs, home=core.me.node_id + ":/")
+    core.queue.join(core.queue.new(key, new, "me", 0.0))
+    core.queue.grant(key, run, core.me.writer)
+    core.queue.advance(key, run, Phase.ENDED, exit=0, left=[9, 64 * "a"])
+    client = comrade.client("wait")
+    comrade.advance(1)
+    assert client.answer.code is None
+    core.on_delivery(key, run, Delivery.DELIVERED)
+    comrade.advance(1)
+    assert client.answer.code == 0
 
 
 def test_a_wait_for_tasks_that_can_never_start_ends(comrade):
