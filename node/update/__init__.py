@@ -31,7 +31,7 @@ FORMER_MANUAL = "former-manual"  # no file; `leftovers` names it if those pages 
 FORMER_PAGES = [
     f"docs/{name}.md"
     for name in "borrowing commands contributing failures files install limits "
-    "machines python recipes running security sending sharing snakemake state tasks "
+    "machines python running security sending sharing snakemake state tasks "
     "troubleshooting views web internals".split()
 ]
 
