@@ -26,7 +26,7 @@ from commands import completion
 from commands.port import usage
 from commands.port.columns import cut
 from commands.port.errors import UsageError
-from commands.port.other_tools import Topic, find_counterpart
+from commands.port.other_tools import COUNTERPARTS, Topic, find_counterpart
 from commands.port.usage import PREFIX
 from commands.port.wording import quoted
 from commands.programs import other_tools_page
@@ -107,8 +107,12 @@ def _no_such_verb(word: str) -> UsageError:
     elif " " in word or shutil.which(word):
         advice = "to run a program, use leoronic_run; for many values, use leoronic_map"
     else:
-        guess = nearest(word, list(NAMES))
-        advice = f"did you mean: {PREFIX}{guess}" if guess else "see: leoronic_help"
+        rows = (each for each in COUNTERPARTS if each.topic is Topic.VERB)
+        others = [name for each in rows for name in each.spellings.split()]
+        guess = nearest(word, [*NAMES, *others])
+        row = find_counterpart(guess, "", Topic.VERB)
+        command = row.advice_for() if row else PREFIX + guess
+        advice = f"did you mean: {command}" if guess else "see: leoronic_help"
     return UsageError(f"there is no command {quoted(word)}; {advice}")
 
 

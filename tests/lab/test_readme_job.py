@@ -25,6 +25,7 @@ SLOWLY = {"MAGICK_THROTTLE_LIMIT": "40", "MAGICK_THREAD_LIMIT": "1"}
 EXPECTED = (
     r"^\[0\]\$ |^(> )? +'convert |^ann@old[23]: joined$"
     r"|leoronic: (made the cluster's cookie|old1 is ready|pid \d+|sends IMG)"
+    r"|^leoronic: connecting to ann@old[23]$"
     r"|^leoronic: (after a machine reboots|to add other)|^  To have it return"
     r"|^leoronic: old[23]: 2 cores at \d+% of .*; can use your programs$"
     r"|^leoronic: \d+ done in \w+: old\d \d+, old\d \d+, old\d \d+$"

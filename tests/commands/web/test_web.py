@@ -277,7 +277,7 @@ def test_pause_really_pauses_a_node(cluster, browser):
     browser.show("nodes", "Pause")
     browser.click("Pause")
     until("paused", lambda: states() == ["paused", "ready", "ready"])
-    browser.show("nodes", "Paused: leoronic pause", "Resume")
+    browser.show("nodes", "Paused: a user asked", "Resume")
     browser.click("Resume")
     until("resumed", lambda: states() == ["ready"] * 3)
 
