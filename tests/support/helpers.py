@@ -56,8 +56,11 @@ def copy_program(to, source=CHECKOUT):
         omitted = set(_not_copied(folder, folders + files))
         folders[:] = [name for name in folders if name not in omitted]
         inner = os.path.relpath(folder, str(source))
-        names += [inner, *(f"{inner}/{name}" for name in files if name not in omitted)]
-    os.makedirs(str(to))
+        names += [f"{inner}/{name}" for name in files if name not in omitted]
+        # tar would fail on a folder to which another Python is adding its bytecode.
+        copy = os.path.normpath(os.path.join(str(to), inner))
+        os.makedirs(copy)
+        os.chmod(copy, os.stat(folder).st_mode)
     listed = os.fsencode("\0".join(names))
     subprocess.run(["bash", "-c", COPY, str(source), str(to)], input=listed, check=True)
     return to
