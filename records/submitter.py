@@ -11,7 +11,8 @@ A *requirement* is something that a machine has or lacks, written as KIND SUBJEC
     environment /home/ann/.venv           a venv or a conda environment
     path /home/ann/lib                    a directory that an interpreter searches
     locale de_DE.UTF-8
-    architecture x86_64
+    architecture x86_64                   it can run such programs
+    compiler x86_64                       its own compilers make such programs
     library x86_64 libc.so.6 GLIBC_2.34   a shared library; the version is optional
     build 81570533 python3                that very file, if the PATH has the program
     packages 5f0c19d2                     the same installed packages
@@ -21,11 +22,12 @@ A *requirement* is something that a machine has or lacks, written as KIND SUBJEC
 from __future__ import annotations
 
 from functools import lru_cache
+from typing import Sequence
 
 from records.compat import NamedTuple
 
 PROGRAM, ENVIRONMENT, PATH, LOCALE = "program", "environment", "path", "locale"
-ARCHITECTURE, LIBRARY = "architecture", "library"
+ARCHITECTURE, COMPILER, LIBRARY = "architecture", "compiler", "library"
 BUILD, PACKAGES, SHARED_HOME = "build", "packages", "home"
 REQUIREMENTS_MAX = 100  # of one task
 MISSES_MAX = 4  # dummies that a task opens before it gets the whole directory
@@ -78,6 +80,10 @@ class Submitter(NamedTuple):
         """Whether the task runs a pool's calls for as long as its script sends some."""
         return self.is_pool and not self.wants_trace
 
+    def has_architecture(self, architecture: str) -> bool:
+        """Return whether its system is of an architecture that a node has named."""
+        return self.system.endswith(" on " + architecture)
+
     @property
     def requirements(self) -> tuple[str, ...]:
         """What a machine needs to run the task with its own programs."""
@@ -128,11 +134,20 @@ def split_requirement(text: str) -> tuple[str, str]:
     return kind, subject
 
 
+def shown_requirements(texts: Sequence[str]) -> list[str]:
+    """Return what a machine lacks. No library helps if it lacks the architecture."""
+    is_foreign = any(text.startswith(ARCHITECTURE) for text in texts)
+    wanted = (text for text in texts if not (is_foreign and text.startswith(LIBRARY)))
+    return list(map(shown_requirement, wanted))
+
+
 def shown_requirement(text: str) -> str:
     """Return a requirement as it reads after "lacks"."""
     kind, subject = split_requirement(text)
     if kind == LIBRARY:
         return " with ".join(subject.split(" ")[1:])
+    if kind == COMPILER:
+        return f"a compiler for {subject}"
     if kind in (ENVIRONMENT, LOCALE, ARCHITECTURE):
         return f"the {kind} {subject}"
     return subject

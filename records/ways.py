@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from enum import Enum
 
+from records.needs import Needs
 from records.record import Detail, Record, Run
+from records.submitter import NODE, Submitter
 
 # Why a node offers no views, although it can mount one as its own tasks' last resort.
 NO_LISTENER = "it may not create a seccomp listener"
@@ -40,6 +42,15 @@ class Way(str, Enum):
         if self is Way.PLAIN:
             return "a plain workspace"
         return "a full view" if self is Way.FULL else "a directory view"
+
+
+def asks_for_nodes_programs(needs: Needs, submitter: Submitter) -> bool:
+    """Return whether a task's options, or a program that its caller lacks, do."""
+    if submitter.programs:
+        return submitter.programs == NODE
+    # A pool's conditions only choose machines. A device needs the node's drivers.
+    is_chosen = bool(needs.worker_conditions) and not submitter.is_pool
+    return is_chosen or bool(needs.resources or submitter.foreign)
 
 
 def may_write_outside(run: Run) -> bool:

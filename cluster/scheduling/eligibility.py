@@ -29,14 +29,14 @@ from typing import Sequence
 
 from cluster.scheduling.fallbacks import other_programs, unseen_files
 from cluster.scheduling.pairing import Pairing, Rule
-from cluster.scheduling.verdicts import ELSEWHERE, full_view_on
+from cluster.scheduling.verdicts import ELSEWHERE, Finding, full_view_on
 from cluster.scheduling.way_choice import NO_VIEWS
 from conditions import CLAIRVOYANT, SELECTING
 from records.digests import is_in_place
 from records.ended import CauseKind, classify, was_returned
 from records.needs import Needs
 from records.record import Checking, Record
-from records.submitter import MINE, shown_requirement
+from records.submitter import MINE, shown_requirements
 from records.units import format_duration, format_size
 from records.ways import Way
 
@@ -134,10 +134,16 @@ def _blamed(pairing: Pairing, blames: frozenset[str]) -> str:
     return ""
 
 
-def _finding(pairing: Pairing) -> str:
+def finding_against(pairing: Pairing) -> Finding | None:
+    """Return what an earlier run has shown about a worker that its job avoids."""
     findings = pairing.board.verdicts.findings(pairing.record)
-    assert findings is not None
-    finding = findings.avoided[_blamed(pairing, pairing.standing.avoided)]
+    blame = _blamed(pairing, pairing.standing.avoided)
+    return findings.avoided[blame] if findings and blame else None
+
+
+def _finding(pairing: Pairing) -> str:
+    finding = finding_against(pairing)
+    assert finding is not None
     if finding.lack:
         return f"it lacks {finding.lack}"
     if classify(finding.void) is CauseKind.TOO_OLD:
@@ -326,7 +332,7 @@ UNSEEN_FILES = Rule(unseen_files, unseen_files, covers_line=_is_way_settled)
 OTHER_PROGRAMS = Rule(other_programs, other_programs, covers_line=_never)
 REQUIREMENTS = Rule(
     unmet,
-    lambda p: "it lacks " + ", ".join(map(shown_requirement, unmet(p))),
+    lambda p: "it lacks " + ", ".join(shown_requirements(unmet(p))),
     covers_line=_is_way_settled,
 )
 SOFTWARE = (

@@ -12,8 +12,8 @@ from cluster.scheduling.verdicts import ANY_VIEW, ELSEWHERE, full_view_on, views
 from records.compat import NamedTuple
 from records.needs import Needs
 from records.record import UNRESTRICTED, Checking, Standing
-from records.submitter import NODE, Submitter
-from records.ways import NO_LISTENER, Way
+from records.submitter import Submitter
+from records.ways import NO_LISTENER, Way, asks_for_nodes_programs
 
 
 class WayChoice(NamedTuple):
@@ -60,15 +60,6 @@ def has_unguarded_view(worker: Worker, submitter: Submitter) -> bool:
     return worker.viewless == NO_LISTENER and is_at_home and lacks_files
 
 
-def asks_for_nodes_programs(needs: Needs, submitter: Submitter) -> bool:
-    """Return whether a task's options, or a program that its caller lacks, do."""
-    if submitter.programs:
-        return submitter.programs == NODE
-    # A pool's conditions only choose machines. A device needs the node's drivers.
-    is_chosen = bool(needs.worker_conditions) and not submitter.is_pool
-    return is_chosen or bool(needs.resources or submitter.foreign)
-
-
 def _choose_view(
     worker: Worker, needs: Needs, submitter: Submitter, standing: Standing
 ) -> WayChoice:
@@ -85,7 +76,7 @@ def _choose_view(
         return WayChoice(Way.DIRECTORY, "the task asks for the node's programs")
     if worker.site == submitter.site:
         return at_home
-    if not submitter.system.endswith(" on " + worker.architecture):
+    if not submitter.has_architecture(worker.architecture):
         return WayChoice(Way.DIRECTORY, "it has another architecture")
     if full_view_on(worker.lasting_id) in standing.avoided:
         return WayChoice(Way.DIRECTORY, "the job's programs need a newer processor")

@@ -12,11 +12,15 @@ from commands.bash import known_programs, syntax
 
 QUICK_CHARS = 10_000  # A longer line could hold up the event loop.
 _STDIN = re.compile(r"""-(?![^\s'";|&)])|/dev/(?:stdin|fd)|/proc/|\$""")
+_NAME = r"(?:g?cc|[cg]\+\+|cpp|clang(?:\+\+)?|gfortran|nvcc|mpicc|mpicxx)(?:-[\d.]+)?"
+# These make code for the machine that they run on. A compiler that is called by its
+# path finds its assembler and linker on the PATH.
+FOR_OWN_MACHINE = _NAME + "|as|ld|rustc|go"
 # With a target in front and a version behind, as in arm-none-eabi-gcc-12.
 _COMPILER = re.compile(
     r"(?:/[\w./+-]*/)?"
     r"(?:(?:\w+-){0,3}(?:linux|gnu\w*|musl\w*|eabi\w*|elf|mingw32|android\w*|avr)-)?"
-    r"(?:g?cc|[cg]\+\+|cpp|clang(?:\+\+)?|gfortran|nvcc|mpicc|mpicxx)(?:-[\d.]+)?"
+    + _NAME
 )
 _PLAIN_WRAPPER = re.compile(r"(?:/[\w./+-]*/)?(?:ccache|nice|nohup|timeout|env)")
 _OUTPUT = re.compile(

@@ -17,7 +17,7 @@ from commands.machines.nodes import node_state
 from records.compat import NamedTuple
 from records.ended import CauseKind, was_returned
 from records.record import Phase, Record, Run, State
-from records.submitter import Submitter, shown_requirement
+from records.submitter import Submitter, shown_requirement, shown_requirements
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -196,7 +196,7 @@ def _exclusion(core: Core, pairing: Pairing) -> Excuse | None:
     if rule is None:
         return None
     if rule is eligibility.REQUIREMENTS:
-        return _lacks(list(map(shown_requirement, eligibility.unmet(pairing))))
+        return _lacks(shown_requirements(eligibility.unmet(pairing)))
     if rule is eligibility.RESOURCES:
         return _lacks([name for name, _ in worker.lacking(pairing.needs)])
     for resource, size_rule in eligibility.SIZE.items():

@@ -31,7 +31,7 @@ from cluster.scheduling.eligibility import (
 from cluster.scheduling.halting import is_halted
 from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.verdicts import ELSEWHERE
-from commands.following import fetches, lookup
+from commands.following import fetches, installing, lookup
 from commands.following.lookup import title
 from commands.machines.nodes import node_state
 from commands.port.call import Call
@@ -150,6 +150,7 @@ def _requirements(core: Core, record: Record, is_plain: bool) -> Iterator[str]:
     for check in [*checks, *nodes]:
         line = f"{'ok' if check.is_met else 'not yet':7}  {check.subject}: {check.text}"
         yield f"{line}; {check.remedy}" if check.remedy else line
+    yield from installing.advice(core, record)
 
 
 def _grouped(checks: list[Requirement]) -> Iterator[Requirement]:

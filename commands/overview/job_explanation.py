@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Iterator
 
-from commands.following import causes, fetches, reasons
+from commands.following import causes, fetches, installing, reasons
 from commands.following.lookup import title
 from commands.following.task_list import TaskList
 from commands.port.call import Call
@@ -126,6 +126,7 @@ async def _waiting(call: Call, tasks: TaskList) -> list[str]:
         if len(details) > DETAILS_SHOWN // len(shown):
             details = [
                 reasons.reason(core, first, is_plain=True),
+                *installing.advice(core, first),
                 f"see: leoronic_why {first.shown}",
             ]
             if fetchers:

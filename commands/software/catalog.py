@@ -1,8 +1,8 @@
 """Listing the caller's programs for a job. Blocks on the disk, so it runs in a thread.
 
 A machine may have a program of the same name and still not the same program: python
-without the active venv, or sort without the locale. The catalog says what such names
-depend on, and then they count as missing where that is.
+without the active venv, sort without the locale, or gcc on another architecture. The
+catalog says what such names depend on, and then they count as missing where that is.
 """
 
 from __future__ import annotations
@@ -12,11 +12,12 @@ import re
 from functools import lru_cache
 from typing import Iterator, Mapping
 
+from commands.bash import compilers
 from leoronic.inputs.tree import Outside, Tree
-from node.software import probing, profile
+from node.software import probing, profile, system
 from node.software.job_setting import OF_LOCALE
 from records.compat import NamedTuple
-from records.submitter import ENVIRONMENT, LOCALE, PATH, requirement
+from records.submitter import COMPILER, ENVIRONMENT, LOCALE, PATH, requirement
 
 SYSTEM_FOLDER = "/usr/bin"  # an environment that comes after it is not an active one
 # Variables that add directories of modules, each with the programs that search them.
@@ -58,6 +59,7 @@ def list_programs(environ: Mapping[str, str], tree: Tree) -> Listed:
 
 def _dependencies(environ: Mapping[str, str], tree: Tree) -> Iterator[tuple[str, str]]:
     """Yield requirements, each with a pattern for the programs that depend on it."""
+    yield requirement(COMPILER, system.native_code()), compilers.FOR_OWN_MACHINE
     for name, pattern in MODULE_PATHS.items():
         for path in environ.get(name, "").split(os.pathsep):
             if (

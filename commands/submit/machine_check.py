@@ -12,11 +12,7 @@ from typing import TYPE_CHECKING, Mapping, Sequence
 import conditions
 from cluster.scheduling.fallbacks import unseen_files
 from cluster.scheduling.pairing import Pairing
-from cluster.scheduling.way_choice import (
-    asks_for_nodes_programs,
-    choose_way,
-    has_unguarded_view,
-)
+from cluster.scheduling.way_choice import choose_way, has_unguarded_view
 from commands.inputs import hints
 from commands.machines import live
 from commands.port.call import Call
@@ -28,8 +24,14 @@ from node.links.services import Service
 from records.lease import BORROWED, JOB_TAG
 from records.needs import Needs
 from records.record import Record
-from records.submitter import MINE, Submitter, shown_requirement
-from records.ways import Way
+from records.submitter import (
+    COMPILER,
+    MINE,
+    Submitter,
+    shown_requirement,
+    shown_requirements,
+)
+from records.ways import Way, asks_for_nodes_programs
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -186,6 +188,9 @@ async def settle(
         }
         foreign = await _foreign(call, needs, survey.absent, sources, theirs)
         submitter = submitter._replace(foreign=foreign)
+    if asks_for_nodes_programs(needs, submitter):  # It may be meant to build for them.
+        required = (t for t in submitter.required if not t.startswith(COMPILER))
+        submitter = submitter._replace(required=tuple(required))
     _report(call, needs, submitter, workers, answers)
     if (
         submitter.server
@@ -344,7 +349,7 @@ def _report(
         has_all = _has_callers_programs(worker, needs, submitter)
         wanted = submitter.foreign if has_all else submitter.requirements
         answer = answers.get(worker.node_id, {})
-        unmet = [shown_requirement(t) for t in wanted if answer.get(t) is False]
+        unmet = shown_requirements([t for t in wanted if answer.get(t) is False])
         if unmet:
             lacks.setdefault(listed(unmet, 3), []).append(worker.name)
         else:

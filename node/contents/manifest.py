@@ -71,6 +71,11 @@ class InodeFate(str, Enum):
     UNKNOWN = "unknown"
 
 
+def may_be_program(path: str, mode: int) -> bool:
+    """Return whether a file is executable, or seems to be a shared library."""
+    return bool(mode & 0o100) or ".so" in path
+
+
 class Entry(NamedTuple):
     """One path of a manifest."""
 
@@ -102,7 +107,7 @@ class Entry(NamedTuple):
     @property
     def is_program(self) -> bool:
         """Whether this is an executable file or seems to be a shared library."""
-        return self.kind is Kind.FILE and bool(self.mode & 0o100 or ".so" in self.path)
+        return self.kind is Kind.FILE and may_be_program(self.path, self.mode)
 
     @property
     def version(self) -> str:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Callable, Mapping
 from node.contents.manifest import Entry
 from node.running.interfaces import UNMOUNTED, Finished, Granted, Witness
 from node.runs.lacks import void_by_denial
+from node.software import system
 from node.view.directory_index import Outer, ParentTask
 from node.view.entries import TOUCHED
 from node.view.known_jobs import Amendment, KnownJob
@@ -102,8 +103,24 @@ class Visit:
             "has_label": bool(self._record.label),
             "series": series_of(self._record),
             "may_gain_rights": self._may_gain_rights,
+            "native_code": self._required_code(),
         }
         self.admission = self._views.admit(self, request)
+
+    def _required_code(self) -> str:
+        """Return the only architecture whose programs the runs may read, if any.
+
+        sentry.py examines the programs that were sent, but a view shows others too.
+        """
+        submitter = self._record.needs.submitter
+        if (
+            not submitter
+            or submitter.is_for_one_machine
+            or self.way is not Way.DIRECTORY
+        ):
+            return ""
+        is_foreign = not submitter.has_architecture(system.architecture())
+        return system.native_code() if is_foreign and submitter.runs_files else ""
 
     async def enter(self, lent: Mapping[str, Entry]) -> Head | None:
         """Wait until the view is ready; return its plan, or None if the run is void."""

@@ -360,7 +360,7 @@ class ViewWay:
             is_outside_read = run.is_last and self._way is Way.FULL
             return self._read_outside() if is_outside_read else None
         except OSError:
-            return self._visit.void_by_silence()
+            return self._witness.void or self._visit.void_by_silence()
 
     def _read_outside(self) -> Void | None:
         scope, notes = self._visit.job.index.scope, self._directory.notes

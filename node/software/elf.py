@@ -50,6 +50,14 @@ def read_binary(path: str) -> Binary | None:
         return None
 
 
+def architecture_in(start: bytes) -> str:
+    """Return the architecture of a program or library that begins so, or ''."""
+    if len(start) < 20 or not start.startswith(MAGIC):
+        return ""
+    kind, machine = struct.unpack_from("<HH" if start[5] == 1 else ">HH", start, 16)
+    return ARCHITECTURES.get(machine, f"elf-{machine}") if kind in RUNNABLE else ""
+
+
 class _Section(NamedTuple):
     kind: int
     flags: int
@@ -86,16 +94,17 @@ class _ElfReader:
         return self._file.read(min(size, SECTION_BYTES_MAX))
 
     def read(self) -> Binary | None:
-        header = self._unpack("HHIWWWIHHHHH", self._bytes(16, 48))
-        kind, machine, _, _, _, start, *_, entry_size, count = header
-        if kind not in RUNNABLE:
+        header = self._bytes(0, 64)
+        architecture = architecture_in(header)
+        if not architecture:
             return None
+        start, *_, entry_size, count = self._unpack("8xWWWIHHHHH", header, 16)[2:]
         table, sections = self._bytes(start, entry_size * count), []
         for index in range(count):
             fields = self._unpack("IIWWWWI", table, index * entry_size)
             sections.append(_Section(*fields[1:3], *fields[4:]))
         loaded = list(_loaded(sections))
-        binary = Binary(ARCHITECTURES.get(machine, f"elf-{machine}"), {}, [], loaded)
+        binary = Binary(architecture, {}, [], loaded)
         for section in {each.kind: each for each in sections}.values():
             if section.kind in (DYNAMIC, DEFINED_VERSIONS, NEEDED_VERSIONS):
                 names = sections[section.link]

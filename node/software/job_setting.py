@@ -15,7 +15,7 @@ from typing import Mapping
 from node.software import drivers, likeness, probing
 from node.software.profile import Catalog, Variables
 from records.compat import NamedTuple
-from records.submitter import SAME_FILE, Submitter, shown_requirement
+from records.submitter import COMPILER, NODE, SAME_FILE, Submitter, shown_requirement
 
 OF_DEVICES = re.compile(r"[A-Z]+_VISIBLE_DEVICES|CUDA_DEVICE_ORDER")  # of one machine
 # These belong to the programs of one machine, or to an account on it.
@@ -106,6 +106,7 @@ def setting_elsewhere(
         unsuitable={
             name: shown_requirement(text)
             for text, dependent in catalog.dependent.items()
+            if not (submitter.programs == NODE and text.startswith(COMPILER))
             if not probing.meets(text, environ)
             for name in dependent
         },

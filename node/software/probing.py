@@ -20,6 +20,7 @@ from records.compat import NamedTuple
 from records.submitter import (
     ARCHITECTURE,
     BUILD,
+    COMPILER,
     ENVIRONMENT,
     LIBRARY,
     LOCALE,
@@ -53,6 +54,8 @@ def meets(text: str, environ: Mapping[str, str]) -> bool:
             build, _, name = subject.partition(" ")
             path = find_program(name, environ)
             return not path or likeness.is_build(path, int(build))
+        if kind == COMPILER:
+            return subject == system.native_code()
         if kind == PACKAGES:
             return subject == likeness.packages(environ.get("HOME", ""))
         if kind == SHARED_HOME:

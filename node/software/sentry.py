@@ -37,12 +37,13 @@ from records.needs import Needs
 from records.submitter import (
     CATALOG_NAME,
     LIBRARY,
+    NODE,
     VARIABLES_NAME,
     Submitter,
     shown_requirement,
     split_requirement,
 )
-from records.ways import Way
+from records.ways import Way, asks_for_nodes_programs
 
 T = TypeVar("T")
 
@@ -176,6 +177,8 @@ class Sentry:
     async def _job(self, needs: Needs, submitter: Submitter, way: Way) -> _Job:
         files = needs.file(CATALOG_NAME), needs.file(VARIABLES_NAME)
         given = needs.workspace.env if needs.workspace else ()
+        if asks_for_nodes_programs(needs, submitter):
+            submitter = submitter._replace(programs=NODE)
         key = submitter._replace(listed_us=0), files, given, way
         job = self._jobs.get(key)
         if job is None or job.until < clock():

@@ -18,8 +18,9 @@ NARROWER = {"x86_64": "i686", "aarch64": "armv7l"}  # what a 64-bit kernel also 
 
 
 @lru_cache(maxsize=None)
-def _of_python() -> str:
-    binary = read_binary(sys.executable)
+def native_code() -> str:
+    """Return the architecture of this machine's own programs, as elf.py names it."""
+    binary = read_binary(sys.executable) or read_binary("/proc/self/exe")
     return binary.architecture if binary else ""
 
 
@@ -27,14 +28,14 @@ def _of_python() -> str:
 def architecture() -> str:
     """Return what `uname -m` prints, or for a 32-bit system what it would print."""
     kernels = os.uname().machine
-    return _of_python() if _of_python() == NARROWER.get(kernels) else kernels
+    return native_code() if native_code() == NARROWER.get(kernels) else kernels
 
 
 def can_execute(wanted: str) -> bool:
     """Return whether this machine runs programs of an architecture from elf.py."""
     own = re.sub("^armv.*", "armv7l", re.sub("^i.86$", "i686", architecture()))
     if own not in ARCHITECTURES.values():
-        own = _of_python()
+        own = native_code()
     return wanted in (own, NARROWER.get(own))
 
 

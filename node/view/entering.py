@@ -96,7 +96,7 @@ def _lend(held: list[int], point: str, folder: str, *files: str) -> list[str]:
         _mount_overlay(REFERENCES, (point, folder), point)
         for path in paths:
             held.append(os.open(path, os.O_RDONLY))
-    except OSError:  # The server supplies the same bytes.
+    except (OSError, OverflowError):  # The server supplies the same bytes.
         while os.path.ismount(point):
             _detach(point)
         return []

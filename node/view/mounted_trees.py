@@ -23,11 +23,14 @@ from time import monotonic
 from typing import Callable, Collection, Iterable
 
 from leoronic.inputs.credentials import is_at_or_below
+from node.contents.manifest import may_be_program
+from node.software.elf import architecture_in
 from node.view import entering, fuse, places, privileged
 from node.view.entries import (
     CHANGED,
     FOLDER,
     FORBIDDEN,
+    FOREIGN,
     GONE,
     SET_ID,
     UNEXAMINED,
@@ -54,6 +57,7 @@ class ShownTree(NamedTuple):
     top: str  # the caller's path of its top directory
     follows: Callable[[str], bool]  # whether a link is shown as what it leads to
     refuses_set_id: bool
+    native_code: str = ""  # It refuses the programs of any other architecture.
 
 
 class Inode(NamedTuple):
@@ -254,7 +258,12 @@ class MountedTrees:
         if request.opcode == Opcode.READ:
             if is_set_id and tree.refuses_set_id and not row.is_mine:
                 raise Denied(SET_ID, path)
-            return tree.mirror.read(path, callers, request.first, request.second)
+            data = tree.mirror.read(path, callers, request.first, request.second)
+            if tree.native_code and not request.first:
+                is_foreign = architecture_in(data) not in ("", tree.native_code)
+                if is_foreign and may_be_program(path, row.mode):
+                    raise Denied(FOREIGN, path)
+            return data
         if request.opcode == Opcode.READDIR:
             rows = tree.mirror.names(path)[request.first : request.first + NAMES_MAX]
             shown = [

@@ -18,7 +18,7 @@ from node.view import abilities
 from node.view.caller_link import NO_ANSWER, CallerLink, JobClaim
 from node.view.chunk_cache import ChunkCache, inflate
 from node.view.directory_index import DirectoryIndex, ParentTask, read_index
-from node.view.entries import CHUNK_BYTES
+from node.view.entries import CHUNK_BYTES, FOREIGN
 from node.view.file_service import HOME, FileService
 from node.view.known_jobs import KnownJob
 from node.view.packs.usages import Usage, usage_of
@@ -158,6 +158,8 @@ class CallersView:
         runs = [run for run in self.runs if run.belongs_to(head["job"])]
         pids, path = sequence(head["pids"]), string(head["path"])
         askers = [run for run in runs if run.witness.parent_pid in pids]
+        if head["denied"] == FOREIGN:  # This machine does not suit their job.
+            askers = askers or runs
         for run in askers:
             run.on_denied(string(head["denied"]), path)
         for run in () if askers else runs:

@@ -39,7 +39,7 @@ from node.version import VERSION
 from node.view import abilities, entering, entries, places, privileged
 from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import DirectoryIndex, Scope, read_index
-from node.view.entries import CHANGED, CHUNK_BYTES, Denied
+from node.view.entries import CHANGED, CHUNK_BYTES, FOREIGN, Denied
 from node.view.mirror import Mirror, OnAnswer, Supply
 from node.view.mount_plan import MountPlan, MountPlanner, NodeFolders
 from node.view.mounted_trees import MountedTrees, ShownTree
@@ -262,7 +262,8 @@ class ViewServer:
 
     def _on_denied(self, mirror: Mirror, denial: Denied, thread: int) -> bool:
         """Tell the node, unless it has asked itself; return whether it was told."""
-        if os.path.exists(f"/proc/{os.getppid()}/task/{thread}"):
+        is_nodes = os.path.exists(f"/proc/{os.getppid()}/task/{thread}")
+        if is_nodes and denial.why != FOREIGN:  # It would meet that in every run.
             return False
         self._denials.write(b".")
         for key, job in self._jobs.items():
@@ -379,7 +380,8 @@ class ViewServer:
         job.supply.packs = self._packs
         has_programs = any(each.startswith(top + "/") for each in scope.prefixes)
         trees = self._programs if is_full and has_programs else self._data
-        job.directory = trees.show(ShownTree(mirror, top, follows, False))
+        shown = ShownTree(mirror, top, follows, False, string(head["native_code"]))
+        job.directory = trees.show(shown)
         if flag(head["may_gain_rights"]) and os.geteuid() and not is_full:
             self._add_stand_ins(job)
         earlier = self._earlier_like(job) if is_full else None

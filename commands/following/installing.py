@@ -1,0 +1,45 @@
+"""What to install on a machine of another architecture, so that it can take a task."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Iterator
+
+from cluster.scheduling.eligibility import CONDITIONS, finding_against, unmet
+from cluster.scheduling.pairing import Pairing
+from commands.port.wording import listed
+from records.record import Record
+from records.submitter import PROGRAM, split_requirement
+
+if TYPE_CHECKING:
+    from cluster.core import Core
+
+LINES_MAX = 2
+
+
+def advice(core: Core, record: Record) -> Iterator[str]:
+    """Yield a line for the machines that lack the same programs."""
+    submitter = record.needs.submitter
+    if submitter is None:
+        return
+    machines: dict[str, list[str]] = {}
+    for worker in core.scheduler.workers.values():
+        if not (worker.lease or submitter.has_architecture(worker.architecture)):
+            programs = _missing(Pairing(core.scheduler, worker, record, core.now))
+            if programs:
+                machines.setdefault(listed(programs), []).append(worker.name)
+    for names, group in list(machines.items())[:LINES_MAX]:
+        yield f"to use {listed(sorted(group), 3)}, install {names} there"
+
+
+def _missing(pairing: Pairing) -> list[str]:
+    """Return the programs that a machine lacks, or none if they would not suffice."""
+    requirements = list(map(split_requirement, unmet(pairing)))
+    if CONDITIONS.forbids(pairing) or any(kind != PROGRAM for kind, _ in requirements):
+        return []
+    names = [name for _, name in requirements]
+    finding = finding_against(pairing)
+    if finding is None:
+        return names
+    # A run's other lacks are phrases, such as "the locale de_DE.UTF-8".
+    is_program = finding.lack and " " not in finding.lack
+    return list(dict.fromkeys([*names, finding.lack])) if is_program else []

@@ -1,0 +1,57 @@
+"""A worker whose programs are of another architecture. vm/ has real ones."""
+
+import shutil
+
+import pytest
+
+from records.ways import Way
+from tests.support import requires
+from tests.support.every_way import in_ways
+from tests.support.helpers import copy_program, until
+
+pytestmark = pytest.mark.slow
+FOREIGN = """
+
+if os.environ.get("USER") == "bob":
+    native_code = architecture = lambda: "riscv64"
+"""
+# The name is computed and hidden, so that file is not sent.
+HIDDEN = 'echo "$(./$(echo yas. | rev) hello 2>&- | wc -c)" >out'
+
+
+@pytest.fixture(scope="module")
+def program_of_users(tmp_path_factory):
+    requires.as_root(True, "needs two users")
+    program = copy_program(tmp_path_factory.mktemp("foreign") / "leoronic")
+    with (program / "node/software/system.py").open("a") as file:
+        file.write(FOREIGN)
+    return program
+
+
+def await_reason(caller, text):
+    until(text, lambda: text in caller.check("leoronic_why j"))
+
+
+@in_ways(Way.DIRECTORY, Way.PLAIN)
+def test_a_program_that_was_not_sent_does_not_run_there(caller):
+    caller.check(f"cp {shutil.which('echo')} .say")
+    (caller.folder / "s.sh").write_text(HIDDEN)
+    assert caller.check("leoronic_run 'cat $(echo yas. | rev) | cmp - .say'") == ""
+    caller.check("leoronic_add --name j bash s.sh")
+    await_reason(caller, "it lacks the architecture")
+    caller.check("leoronic_undrain; leoronic_wait j")
+    assert (caller.folder / "out").read_text() == "6\n"
+    caller.expect_ways(caller.way, Way.LOCAL)
+
+
+@in_ways(Way.DIRECTORY)
+def test_its_compilers_are_used_only_if_the_task_asks_for_its_programs(caller):
+    requires.programs("cc", "make")
+    (caller.folder / "a.c").write_text("int a;")
+    (caller.folder / "Makefile").write_text(f"a.o:\n\t-{shutil.which('cc')} -c a.c")
+    for line in "cc -c a.c; true", "make":
+        caller.check(f"leoronic_run --programs node '{line}'; rm a.o")
+        caller.check(f"leoronic_add --name j '{line}'")
+        await_reason(caller, "it lacks a compiler for ")
+        caller.check("leoronic_cancel j")
+        assert not (caller.folder / "a.o").exists()
