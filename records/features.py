@@ -27,16 +27,30 @@ LEVELS = ("sse4_2", "avx2", "avx512f")
 parse_features = matching("[0-9a-f]{0,100}")
 
 
+def _mask_of(flags: Collection[str]) -> int:
+    return sum(1 << at for at, name in enumerate(NAMES) if name in flags)
+
+
+_AES, _OF_ARM_64 = _mask_of(["aes"]), _mask_of(["asimd"])
+_OF_ARM_32 = _mask_of(_ARM[: _ARM.index("fp")])
+
+
 def text_of(flags: Collection[str]) -> str:
     """Return the text for the flags of /proc/cpuinfo."""
-    return "%x" % sum(1 << at for at, name in enumerate(NAMES) if name in flags)
+    return "%x" % _mask_of(flags)
 
 
 def is_older(own: str, submitters: str) -> bool:
     """Return whether a processor lacks some features of another one of its family."""
-    has, wanted = int(own or "0", 16), int(submitters or "0", 16)
-    shared = has & wanted & ~(1 << NAMES.index("aes"))  # Both families have that name.
+    has, wanted = _mask_in(own), _mask_in(submitters)
+    shared = has & wanted & ~_AES  # Both families have that name.
     return bool(shared and wanted & ~has)
+
+
+def _mask_in(text: str) -> int:
+    """A 64-bit kernel for ARM leaves out the names that 32-bit programs go by."""
+    mask = int(text or "0", 16)
+    return mask | _OF_ARM_32 if mask & _OF_ARM_64 else mask
 
 
 def level_of(own: str) -> int:

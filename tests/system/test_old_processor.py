@@ -102,5 +102,8 @@ def test_only_a_processor_of_the_same_family_with_fewer_features_is_older():
     assert features.is_older(old, new)
     assert not (features.is_older(new, old) or features.is_older(new, new))
     assert not features.is_older(features.text_of(["asimd", "aes"]), new)
+    pi_2 = features.text_of("vfp vfpv3 vfpv4 vfpd32 neon idiva".split())
+    pi_4 = features.text_of(["fp", "asimd", "crc32"])  # also for 32-bit programs
+    assert features.is_older(pi_2, pi_4) and not features.is_older(pi_4, pi_2)
     assert not (features.is_older("", new) or features.is_older(old, ""))
     assert features.text_of(["sse2", "aes", "hypervisor", "md_clear"]) == old
