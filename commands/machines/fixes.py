@@ -13,10 +13,10 @@ from typing import Sequence
 from node.view import abilities
 from records.compat import NamedTuple
 
-KERNELS = {  # Packages with Linux 5.11 or newer, by the system that they are for.
-    "Debian 11 on x86_64": "linux-image-6.1-amd64",
-    "Ubuntu 20.04 on x86_64": "linux-generic-hwe-20.04",
-}
+# Packages with Linux 5.11 or newer, by the system that they are for. Debian 11 had one
+# only while it got security updates.
+KERNELS = {"Ubuntu 20.04 on x86_64": "linux-generic-hwe-20.04"}
+WITH_APT = "Debian", "Raspbian", "Ubuntu"
 SYSCTL_FILE = "/etc/sysctl.d/60-leoronic.conf"
 SYSCTLS = "user.max_user_namespaces=10000", "kernel.unprivileged_userns_clone=1"
 PLAIN_PATH = re.compile(r"[\w /.+-]+")  # AppArmor gives other characters a meaning.
@@ -46,7 +46,7 @@ def for_views(obstacle: str, account: NodeAccount) -> Fix:
         return Fix(_install(KERNELS[account.system]), needs_reboot=True)
     if obstacle == abilities.APPARMOR and PLAIN_PATH.fullmatch(account.launcher):
         return Fix(_profile_for(account))
-    if obstacle == abilities.NO_CTYPES and account.system.startswith(("Deb", "Ubu")):
+    if obstacle == abilities.NO_CTYPES and account.system.startswith(WITH_APT):
         return Fix(_install("python3"))
     return _ON_ANY_SYSTEM.get(obstacle, Fix())
 
@@ -118,7 +118,7 @@ def _profile_for(account: NodeAccount) -> list[str]:
 
 
 _ON_ANY_SYSTEM = {
-    abilities.OLD_KERNEL: Fix(advice="install a newer system, such as Debian 12"),
+    abilities.OLD_KERNEL: Fix(advice="upgrade its system to Debian 12 or the like"),
     abilities.NO_DEVICE: Fix(
         ["modprobe fuse", "chmod 666 /dev/fuse"],
         "in Docker, start the container with --privileged instead",

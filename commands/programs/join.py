@@ -23,6 +23,10 @@ from node.view import abilities
 USAGE = "leoronic_join [OPTION...] [USER@]HOST... [-- SSH_OPTION...]"
 VISIBLE_S = 20.0  # until this node lists one that has joined another
 POLL_S = 0.2
+FOR_OTHER_ARCHITECTURES = (
+    "  It takes the tasks whose programs it has, so install your jobs' programs there.",
+    "  To see which ones a waiting job needs: leoronic_why JOB",
+)
 
 
 def join(arguments: Sequence[str]) -> int:
@@ -35,7 +39,7 @@ def join(arguments: Sequence[str]) -> int:
 
     --ghost            start a ghost instead of a comrade
     --install          also start it whenever that machine boots
-    --fix              also let it use your programs, if that needs sudo there.
+    --fix              also let it use your programs, if that needs root there.
                        This shows the commands and asks first; it never reboots.
                        Without HOST, it takes all machines that need it
     --set NAME=VALUE   a setting that the machine keeps, such as CORES=2;
@@ -144,7 +148,10 @@ class Joiner:
             say(f"reboot {host} when it suits you; it can then use your programs")
         elif for_boot.commands:
             say(f"{host} starts its node at boot, through systemd")
-        is_able = report.node["no_view"] in ("", abilities.IS_OFF)
+        why = report.node["no_view"]
+        is_able = why in ("", abilities.IS_OFF)
+        if not (is_able or for_views.commands):
+            say(f"{host} was not fixed: {why}; {for_views.advice or 'no fix is known'}")
         return report, is_able or for_views.needs_reboot
 
 
@@ -179,14 +186,17 @@ def _describe(
     for host, report in reports.items():
         node = report.node
         why = node["no_view"]
-        if node["system"].rpartition(" ")[2] != own["system"].rpartition(" ")[2]:
-            why = "it has another architecture; install the programs there"
+        its, ours = (each["system"].rpartition(" ")[2] for each in (node, own))
+        if its != ours:
+            why = f"it has another architecture: {its}, and this machine {ours}"
         elif own["no_view"] == abilities.IS_OFF:
             why = "LEORONIC_VIEW is off on this machine"
         lines = [f"{node['name']}: {_power(report, rows)}; can use your programs"]
         if why:
             lines = [lines[0].replace("; can ", "; cannot "), "  because " + why]
-        if why == node["no_view"] and host in advised:
+        if its != ours:
+            lines += FOR_OTHER_ARCHITECTURES
+        elif why == node["no_view"] and host in advised:
             fix = join_fix.needed(report)[0]
             command = request.advice("leoronic_join", "--fix", host)
             lines += fixes.explain(fix, command)

@@ -19,7 +19,6 @@ from commands.programs import ssh
 from commands.programs.join_remote import JoinReport
 from commands.programs.visits import HostRequest
 from node.terminal import harmless
-from node.view import abilities
 
 
 def needed(report: JoinReport) -> tuple[Fix, Fix]:
@@ -38,8 +37,6 @@ def apply(request: HostRequest, host: str, report: JoinReport, restarts: bool) -
         _as_root(f.commands, report) for f in (for_boot, for_views) if f.commands
     ]
     if not scripts:
-        if why not in ("", abilities.IS_OFF):
-            raise Refused(f"{why}; {for_views.advice or 'no fix is known'}")
         return
     reasons = ["to start at boot through systemd"] * bool(for_boot.commands)
     reasons += [f"because {why}"] * bool(for_views.commands)
@@ -47,6 +44,10 @@ def apply(request: HostRequest, host: str, report: JoinReport, restarts: bool) -
     lines += ["    " + line for script in scripts for line in script.splitlines()]
     if restarts:
         lines.append("  Its node is then restarted, which requeues its tasks.")
+    if not (report.has_sudo or report.node["user"] == "root"):
+        lines.append(
+            f"  {report.node['user']} cannot use sudo; su asks for root's password."
+        )
     print("leoronic:", harmless("\n".join(lines)), file=sys.stderr)  # `say` may drop.
     if not _agrees(f"Run that on {host}? [y/N] "):
         raise Refused("nothing was run as root")

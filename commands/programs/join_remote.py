@@ -7,8 +7,8 @@ running node may have tasks, so only a fix that the user agreed to restarts it.
 from __future__ import annotations
 
 import os
-import shutil
 import socket
+import subprocess
 import time
 from typing import Mapping, Sequence
 
@@ -22,6 +22,7 @@ from node.config.cookie import COOKIE_NAME, write_private
 from records.compat import NamedTuple
 
 JOINED = "joined"  # the kind of that answer
+SUDO_S = 60.0
 MEETING_S = 5.0  # for a node that has only just started
 NO_STARTER = (
     "was not changed: it cannot start Leoronic at boot, because it has no cron and "
@@ -47,7 +48,7 @@ class JoinReport(NamedTuple):
     node: NodeIdentity
     starts_at_boot: bool = False
     lacks_linger: bool = False  # and is meant to start at boot
-    has_sudo: bool = False
+    has_sudo: bool = False  # and may use it; known only with `may_be_fixed`
     is_refused: bool = False
 
 
@@ -96,8 +97,25 @@ def _report(plan: JoinPlan, addresses: list[str], was_running: bool) -> JoinRepo
     outcome += ", and starts at boot" if plan.starts_at_boot and starters else ""
     is_meant = plan.starts_at_boot or bool(starters)
     lacks_linger = is_meant and remote_boot.has_manager() and not remote_boot.lingers()
-    has_sudo = bool(shutil.which("sudo"))
+    has_sudo = plan.may_be_fixed and _may_use_sudo()
     return JoinReport(addresses, outcome, node, bool(starters), lacks_linger, has_sudo)
+
+
+def _may_use_sudo() -> bool:
+    """Ask sudo, without a password. It logs a refusal, so only --fix does that."""
+    try:
+        asked = subprocess.run(
+            ["sudo", "-n", "-v"],
+            env={**os.environ, "LC_ALL": "C"},
+            input=b"",
+            capture_output=True,
+            timeout=SUDO_S,
+        )
+    except OSError:
+        return False
+    except subprocess.TimeoutExpired:  # It may be looking up this machine's name.
+        return True
+    return not asked.returncode or b" is required" in asked.stderr  # a password
 
 
 def _refuse_foreign_address(environment: Mapping[str, str]) -> None:

@@ -104,17 +104,28 @@ def test_doctor_says_how_a_node_gets_views_but_counts_no_problem(comrade, why):
     assert max(map(width_of, lines)) <= 80
 
 
-def test_doctor_names_the_kernel_for_debian_11(comrade):
+def doctor_on_old_kernel(comrade, system):
     link_old2(comrade, abilities.OLD_KERNEL)
     ask = comrade.streams.ask
 
     async def with_system(*words):
-        return {**await ask(*words), "system": "Debian 11 on x86_64", "user": "bob"}
+        return {**await ask(*words), "system": system, "user": "bob"}
 
     comrade.streams.ask = with_system
-    lines = [line.strip() for line in shown(comrade, "doctor")]
-    assert "sudo apt-get install -y linux-image-6.1-amd64" in lines
+    return [line.strip() for line in shown(comrade, "doctor")]
+
+
+def test_doctor_names_the_kernel_for_ubuntu_20_04(comrade):
+    lines = doctor_on_old_kernel(comrade, "Ubuntu 20.04 on x86_64")
+    assert "sudo apt-get install -y linux-generic-hwe-20.04" in lines
     assert lines[2].endswith("join --fix bob@127.0.0.3")
+
+
+def test_debian_11_is_advised_to_upgrade_since_its_newer_kernel_is_gone(comrade):
+    lines = doctor_on_old_kernel(comrade, "Debian 11 on x86_64")
+    assert lines[2:-1] == [
+        "To change that, upgrade its system to Debian 12 or the like."
+    ]
 
 
 def test_doctor_suggests_nothing_for_an_obstacle_that_it_does_not_know(comrade):
@@ -192,6 +203,25 @@ def test_why_says_why_a_node_would_not_use_a_full_view(comrade, offer, wishes, r
     link_old2(comrade, **offer)
     lines = shown(comrade, "why", "--all", "t")
     assert lines[:2] == ["t is waiting", "  ok       old2: fits" + remark]
+
+
+@pytest.mark.parametrize(
+    "architecture, required, advice",
+    [
+        ("aarch64", ["program convert"], ["  to use old2, install convert there"]),
+        ("aarch64", ["program convert", "architecture x86_64"], []),
+        ("x86_64", ["program convert"], []),
+    ],
+)
+def test_why_says_what_to_install_on_another_architecture(
+    comrade, architecture, required, advice
+):
+    comrade.core.executor.offer["draining"] = True
+    add(comrade, required=tuple(required))
+    link_old2(comrade, architecture=architecture, meets=dict.fromkeys(required, False))
+    for options in [], ["--all"]:
+        lines = shown(comrade, "why", *options, "t")
+        assert [line for line in lines if "install" in line] == advice
 
 
 def test_why_names_the_view_of_a_running_and_of_a_finished_task(comrade):
