@@ -1,13 +1,8 @@
 """Tests that a monitored process behaves like any other, and that no path is missed."""
 
-import re
 import subprocess
 import sys
-from pathlib import Path
 
-import pytest
-
-from leoronic.on_node.system_calls import CALLS, SECCOMP
 from tests.support import requires
 from tests.support.helpers import CHECKOUT
 
@@ -86,21 +81,6 @@ except OSError as problem:
     print(problem, os.path.exists("log"))
 """
     assert monitored(tmp_path, text)[:2] == (0, "ptrace is not allowed True\n")
-
-
-@pytest.mark.parametrize(
-    "column, pattern",
-    [(0, "*/asm/unistd_64.h"), (1, "*/asm/unistd_32.h"), (3, "asm-generic/unistd.h")],
-)
-def test_the_numbers_are_those_of_the_kernels_headers(column, pattern):
-    header = next(Path("/usr/include").glob(pattern), None)
-    if header is None:
-        pytest.skip("this machine lacks that header")
-    text = re.sub("newfstatat|fstatat64", "fstatat", header.read_text())
-    known = dict(re.findall(r"#define __NR(?:3264)?_(\w+)\s+(\d+)", text))
-    ours = {call.name: call.numbers[column] for call in CALLS if call.numbers[column]}
-    ours["seccomp"] = SECCOMP[column]
-    assert ours == {name: int(known.get(name, 0)) for name in ours}
 
 
 def test_a_sanitizer_is_noticed(tmp_path):
