@@ -23,6 +23,9 @@ PACKAGES = {  # on Debian, where the name differs
         "mcopy": "mtools",
         "dnsmasq": "dnsmasq-base",
         "qemu-system-x86_64": "qemu-system-x86",
+        "qemu-system-i386": "qemu-system-x86",
+        "qemu-system-aarch64": "qemu-system-arm",
+        "qemu-arm-static": "qemu-user-static",
     },
 }
 

@@ -6,15 +6,18 @@ import shlex
 import pytest
 
 from tests.support.helpers import until
-from tests.support.old_computer import ADDRESS, PHOTOS, User, old_computer
+from tests.support.old_computer import ADDRESS, PHOTOS, Debian, User, old_computer
 
 AVX = 'int main() { __asm__("vzeroupper"); __builtin_puts("ran"); }'
 PLAIN = 'int main() { __builtin_puts("ran"); }'
-HOG = "python3 -c 'a = [bytearray(b\"x\") * 2**20 for _ in range(700)]' | cat"
+TYPE_PASSWORD = """export SHELL=/bin/bash UTILITIES=$0; : >screen
+await() { until grep -q "$1" screen; do sleep 1; done; }
+{ await y/N; echo y; await Password; sleep 1; echo secret; await 'your programs'; } |
+    script -qefc 'source "$UTILITIES"; leoronic_join --fix bob@old2' screen"""
 
 
 def test_debian_12_from_join_to_leave():
-    with old_computer("bookworm") as (laptop, old2):
+    with old_computer(Debian("bookworm")) as (laptop, old2):
         user = User(laptop)
         said = user("leoronic_join --install bob@old2; leoronic_drain")
         assert "starts at boot" in said and "can use your programs" in said
@@ -29,38 +32,34 @@ def test_debian_12_from_join_to_leave():
         user("leoronic_why v3; leoronic_undrain; leoronic_wait v3; leoronic_wait v2")
         assert user("cat v3/out v2/out; leoronic_drain") == "ran\nran\n"
 
-        losses = laptop.told().count("old2 is lost")
-        said = user(f"mkdir m; cd m; leoronic_run --retries 0 {shlex.quote(HOG)}", 137)
-        assert "out of memory" in said
-        assert laptop.told().count("old2 is lost") == losses
-
-        old2.reboot()  # cron starts it
-        user.await_old2()
-        user(PHOTOS)
-        user("cd m; leoronic_add --name cut 'sleep 15; echo whole >result'")
-        until("it runs", lambda: laptop.members()[ADDRESS]["running"], 100)
-        old2.cut_power()
-        old2.switch_on()
-        assert user("leoronic_wait cut; cat m/result").endswith("whole\n")
-
-        new = f"cp -r {shlex.quote(str(laptop.program))} new; echo >>new/README.md"
-        assert "old2: updated" in user(new + "; leoronic_update new")
+        user.outlast_faults(old2)
+        user.update()
         user.leave(old2)
 
 
-def test_debian_11_gets_a_kernel_and_linger():
-    with old_computer("bullseye") as (laptop, old2):
+def test_debian_11_gets_linger_and_the_advice_to_upgrade():
+    with old_computer(Debian("bullseye")) as (laptop, old2):
         user = User(laptop)
         said = user("leoronic_join bob@old2; leoronic_doctor; leoronic_drain")
         assert "cannot use your programs" in said and "all is well" not in said
-        said = user("echo y | leoronic_join --fix --install bob@old2")
-        assert "linux-image-6.1-amd64" in said and "reboot bob@old2" in said
-        assert "@reboot" not in old2.sh("crontab -l")[1]
+        assert said.count("upgrade its system") == 2 and "apt-get" not in said
+        said = user("echo y | leoronic_join --fix --install bob@old2", 1)
+        assert "was not fixed" in said and "upgrade its system" in said
+        assert "@reboot" not in old2.ssh("crontab -l")[1].decode()
         old2.reboot()  # systemd starts it
         user.await_old2()
-        assert "; can use your programs" in user("leoronic_join bob@old2")
-        user(PHOTOS)
+        assert user("mkdir a; cd a; echo 1 >f; leoronic_run cat f 2>&-") == "1\n"
         user.leave(old2)
+
+
+def test_a_fix_uses_su_for_an_account_that_may_not_use_sudo():
+    with old_computer(Debian("bookworm")) as (laptop, old2):
+        script = "rm /etc/sudoers.d/user; gpasswd -d bob sudo; chmod 600 /dev/fuse"
+        old2.check(script + "; echo root:secret | chpasswd", "root")
+        user = User(laptop)
+        said = user(TYPE_PASSWORD)
+        assert "su -l root" in said and "sudoers" not in said
+        assert "; can use your programs" in " ".join(said.split())
 
 
 def test_debian_13_loads_the_profile_for_apparmor():
@@ -68,7 +67,7 @@ def test_debian_13_loads_the_profile_for_apparmor():
     from commands.machines import fixes
     from node.view import abilities
 
-    with old_computer("trixie") as (laptop, old2):
+    with old_computer(Debian("trixie")) as (laptop, old2):
         user = User(laptop)
         account = fixes.NodeAccount("", "bob", "/home/bob/leoronic/leoronic")
         commands = fixes.for_views(abilities.APPARMOR, account).commands
@@ -84,7 +83,7 @@ def test_debian_13_loads_the_profile_for_apparmor():
     "suite, package", [("bookworm", "polkitd"), ("bullseye", "policykit-1")]
 )
 def test_the_doctors_rule_for_polkit_keeps_it_awake(suite, package):
-    with old_computer(suite) as (laptop, old2):
+    with old_computer(Debian(suite)) as (laptop, old2):
         user = User(laptop)
         old2.check("apt-get install -y --no-install-recommends " + package, "root")
         user("leoronic_join bob@old2; leoronic_run --no-send --on old2 sleep 5")
@@ -96,11 +95,11 @@ def test_the_doctors_rule_for_polkit_keeps_it_awake(suite, package):
 
 
 def test_a_very_slow_processor_is_updated_and_keeps_its_views():
-    with old_computer("bookworm") as (laptop, old2):
+    with old_computer(Debian("bookworm")) as (laptop, old2):
         user = User(laptop)
         user("leoronic_join bob@old2")
         old2.quota.set(0.2)
-        new = f"cp -r {shlex.quote(str(laptop.program))} new; echo >>new/README.md"
-        assert "old2: updated" in user(new + "; leoronic_update new; leoronic_drain")
+        user.update()
+        user("leoronic_drain")
         user(PHOTOS)
         assert all(row["view"] for row in json.loads(user("leoronic_nodes --json")))

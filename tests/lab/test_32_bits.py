@@ -1,0 +1,29 @@
+"""Sizes beyond 32 bits, where a 32-bit Python is the caller or the worker."""
+
+import pytest
+
+from tests.support.bare_lan import BARE_I386, CALLER, Setup, bare_lan
+from tests.support.large_data import OVER_4_GIB
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(3000)]
+NARROW = Setup(BARE_I386)
+STREAMS = """rm out
+leoronic_run 'cat; echo end' <in | cmp - <(echo end | cat in -)
+leoronic_map --pipepart in --block 3G 'tr -d "\\0"'"""
+
+
+@pytest.mark.parametrize(
+    "caller, worker",
+    [
+        (CALLER, NARROW),
+        (NARROW._replace(is_caller=True), NARROW),
+        (CALLER, NARROW._replace(has_views=False, is_ghost=True)),
+    ],
+    ids=["directory view", "full view", "plain workspace"],
+)
+def test_files_and_streams_of_over_4_gib_arrive_whole(caller, worker):
+    with bare_lan(worker, first=caller, rate="") as lan:
+        home = lan.first.folder("w")
+        assert lan.first.check(OVER_4_GIB, home, 1400) == "i686\nsame\n"
+        marks = lan.first.check(STREAMS, home / "large", 1400).split()[1::2]
+        assert marks == ["0", "2049", "4097", "4099"]
