@@ -45,9 +45,11 @@ from node.config.cookie import COOKIE_NAME, cookie_places, find_cookie, make_coo
 from node.config.homes import is_same_place, place_of
 from node.contents.content_store import DIGEST
 from node.errors import Misuse, Quit
+from node.futures import spawn
 from node.links import beacons, discovery
 from node.links.address_book import AddressBook
 from node.links.keyring import Keyring
+from node.links.nat import NatDetector
 from node.links.streams import Stream
 from node.log import open_log
 from node.loop import clock
@@ -101,6 +103,7 @@ class Comrade(Machine[Core]):
         self.core = self._load()
         self.links = self._listen()
         self.equip(self.links.links)
+        self._nat = NatDetector(self.streams, self.links.links, self.core.on_nat)
         self.task_files.attach(self.core)
         Sweeper(self.loop, self.streams, self.store, self._own_ghosts)
         serve_readers(self.streams, self.store, self.core)
@@ -110,6 +113,7 @@ class Comrade(Machine[Core]):
         self.streams.handlers[Service.NODES] = self._on_nodes
         self.streams.handlers[Service.HAND_OVER] = self._on_hand_over
         self.streams.handlers[Service.FORGET] = self._on_forget
+        self.streams.handlers[Service.DIAL] = self._on_dial
         self._queue_version = self._members_version = -1  # at the last turn
         # The other nodes by id, as the user was last told; None until this is ready.
         self._announced: dict[str, str] | None = None
@@ -145,7 +149,7 @@ class Comrade(Machine[Core]):
             self.tell(
                 "this state directory is a copy of another node's; using a new id"
             )
-            facts = {"members": facts.get("members", "{}")}
+            facts = {name: facts.get(name, "{}") for name in ("members", "contacts")}
         writer, former = os.urandom(8).hex(), facts.get("writers", "").split()
         node_id = facts.get("node_id") or os.urandom(8).hex()
         me = self.identity(node_id, writer, int(facts.get("starts", "0")) + 1)
@@ -167,7 +171,9 @@ class Comrade(Machine[Core]):
         config = self.config
         try:
             links = discovery.Links(self.loop, self.core, self, self.keyring, config)
-            links.know(self._addresses.to_dial())
+            links.on_contact = self._on_contact
+            links.is_vacated = self._addresses.is_vacated
+            links.know(self._addresses.to_dial(), self._addresses.contacts)
             return links
         except OSError as problem:
             text = f"cannot listen on port {config.port}: {problem.strerror}"
@@ -241,13 +247,29 @@ class Comrade(Machine[Core]):
             for node_id, facts in members.members.items()
             if not (members.is_ghost(node_id) or facts["writer"] in members.forgotten)
         }
-        if self._addresses.note_members(known, set(filter(members.has_left, known))):
-            self.links.know(self._addresses.to_dial())
-            self.store.remember(**self._addresses.to_store())
-        present = {f["id"]: f["address"] for f in members.comrades().values()}
-        if self._addresses.note_present(present):
-            self.store.remember(**self._addresses.to_store())
-        former = self._announced
+        private = {i: a for i, a in known.items() if members.members[i]["behind_nat"]}
+        comrades = members.comrades().values()
+        present = {f["id"]: f["address"] for f in comrades if f["id"] not in private}
+        book, ended = self._addresses, filter(members.has_left, known)
+        if book.note_members(known, {*private, *ended}):
+            self._use_addresses()
+        if any([book.note_present(present), book.note_private(private.values())]):
+            self.store.remember(**book.to_store())
+        self._nat.judge()
+        self._announce_changes()
+
+    def _use_addresses(self) -> None:
+        """Act on a change of the address book, and store it."""
+        self.links.know(self._addresses.to_dial(), self._addresses.contacts)
+        self.store.remember(**self._addresses.to_store())
+
+    def _on_contact(self, link: net.Link) -> None:
+        if self._addresses.note_contact(link.address, link.node):
+            self._use_addresses()
+        spawn(self._nat.examine(link))
+
+    def _announce_changes(self) -> None:
+        members, former = self.core.members, self._announced
         if former is None:
             return
         self._announced = self._other_nodes()
@@ -331,20 +353,25 @@ class Comrade(Machine[Core]):
             *self._start.problems(),
             *cast("list[object]", own["problems"]),
         ]
-        links = self.links.health()
-        links["failing"] = [
-            x for x in links["failing"] if not self._addresses.is_vacated(x[0])
-        ]
-        return {**own, **more, **links}
+        return {**own, **more, **self.links.health()}
 
     async def _on_forget(
         self, stream: Stream, nodes: list[str], addresses: list[str]
     ) -> net.Fields:
         self.core.members.forget(nodes)
         self._addresses.forget(addresses)
-        self.links.know(self._addresses.to_dial())
-        self.store.remember(**self._addresses.to_store())
+        self._use_addresses()
         return {"ok": True}
+
+    async def _on_dial(self, stream: Stream, addresses: list[str]) -> net.Fields:
+        """Try addresses in turn until one answers; say why the others did not."""
+        failures = []
+        for address in filter(node_settings.is_unicast, addresses):
+            link = await self.links.try_address(address)
+            if link.node:
+                return {"failures": []}
+            failures.append((address, link.how, str(link.why)))
+        return {"failures": failures}
 
     async def _on_hand_over(
         self, stream: Stream, contents: list[tuple[int, str]]
@@ -361,7 +388,13 @@ class Comrade(Machine[Core]):
         found = nodes.node_rows(self.core).items()
         facts = self.core.members.facts_of
         rows = [
-            dict(row, id=i, user=facts(i)["user"], diskless=facts(i)["diskless"])
+            {
+                **row,
+                "id": i,
+                "user": facts(i)["user"],
+                "diskless": facts(i)["diskless"],
+                "behind_nat": facts(i)["behind_nat"],
+            }
             for i, row in found
         ]
         return {"nodes": rows}

@@ -91,7 +91,12 @@ class Clairvoyance:
         """Tell ghosts what tasks wait for, where else they may go, and the term."""
         if not self.ghosts:
             return
-        comrades, wanted = self._members.comrades().values(), self._scheduler.wanted
+        wanted = self._scheduler.wanted
+        comrades = [
+            facts
+            for facts in self._members.comrades().values()
+            if not facts["behind_nat"] or facts["id"] == self._members.node_id
+        ]
         news = News(
             name=self._node.me.name,
             addresses=in_order({facts["address"] for facts in comrades}),

@@ -567,6 +567,12 @@ class Core(Node):
         self.executor.offer["address"] = address
         self.refresh()
 
+    def on_nat(self, is_behind: bool) -> None:
+        """Learn whether this machine is behind NAT."""
+        if is_behind != self.executor.offer["behind_nat"]:
+            self.executor.offer["behind_nat"] = is_behind
+            self.refresh()
+
     def _take(self, peer: str, kind: str, fields: Fields) -> None:
         if kind in (GHOST_FRAMES if peer in self.ghosts else FRAMES):
             FRAMES[kind](self, peer, fields)

@@ -145,6 +145,7 @@ class Offer(TypedDict):
 
     name: str
     address: str
+    behind_nat: bool  # no peer sees this comrade at its address, so none can dial it
     version: str  # of its program
     cores: int
     memory: int
@@ -186,6 +187,7 @@ def parse_offer(value: object) -> Offer:
     return Offer(
         name=field(fields, "name", _word),
         address=field(fields, "address", _word),
+        behind_nat=field(fields, "behind_nat", flag),
         version=field(fields, "version", _word),
         cores=field(fields, "cores", NUMBER),
         memory=field(fields, "memory", NUMBER),

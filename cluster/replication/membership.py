@@ -440,8 +440,11 @@ class Membership:
         everyone = self.everyone()
         shown = {i: facts["name"] for i, facts in everyone.items()}
         addresses = {i: "@" + facts["address"] for i, facts in everyone.items()}
-        ghost_ids = {i: "." + i[:4] for i in everyone if self.is_ghost(i)}
-        for suffixes in (addresses, ghost_ids):
+        ids = {i: "." + i[:4] for i in everyone}
+        ghost_ids = {i: suffix for i, suffix in ids.items() if self.is_ghost(i)}
+        comrade_ids = {i: suffix for i, suffix in ids.items() if i not in ghost_ids}
+        # Behind NAT, even two comrades may have one address.
+        for suffixes in (addresses, ghost_ids, comrade_ids):
             uses = Counter(shown.values())
             for node_id in [i for i, name in shown.items() if uses[name] > 1]:
                 shown[node_id] += suffixes.get(node_id, "")

@@ -163,7 +163,8 @@ class Scheduler(Backlog):
         has_newcomer = not present.keys() <= self.workers.keys()
         self.workers = {w: one for w, one in self.workers.items() if w in present}
         self.runs = {w: r for w, r in self.runs.items() if w in present or r.each()}
-        machines: dict[str, list[Worker]] = {}
+        machines: dict[tuple[str, ...], list[Worker]] = {}
+        private = {f["address"] for f, _ in present.values() if f["behind_nat"]}
         for writer, (facts, name) in present.items():
             worker = self.workers.get(writer)
             if worker is None:
@@ -177,7 +178,11 @@ class Scheduler(Backlog):
                 worker.kept_for = ""  # Another one may be kept free instead.
             if worker.lease and (worker.meets or self.last_pilot is None):
                 self.last_pilot = worker
-            machine = facts["address"] if facts["whole"] else writer
+            machine: tuple[str, ...] = (facts["address"], facts["name"])
+            if not facts["whole"]:
+                machine = (writer,)
+            elif facts["address"] in private:  # Clones behind NAT have both in common.
+                machine += (facts["site"],)
             worker.machine = machines.setdefault(machine, [])
             worker.machine.append(worker)
         self._by_lasting_id = {w.lasting_id: w for w in self.workers.values()}

@@ -455,6 +455,7 @@ def _first_offer(me: Identity, tags: list[str]) -> Offer:
     return Offer(
         name=me.name,
         address=me.address,
+        behind_nat=False,
         version=me.version,
         cores=me.cores,
         memory=me.memory,

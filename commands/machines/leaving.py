@@ -142,9 +142,10 @@ async def forget(call: Call) -> None:
 
 
 async def _is_missed(call: Call, address: str) -> bool:
-    """Return whether any comrade dials an address in vain, as `doctor` reports."""
+    """Return whether any comrade dials an address in vain."""
     for comrade in sorted(call.core.members.component):
         health = await call.role.streams.ask(comrade, Service.HEALTH, WAIT_S)
-        if address in dict(cast("list[tuple[str, str]]", health.get("failing", ()))):
+        failing = dict(cast("list[tuple[str, str]]", health.get("failing", ())))
+        if address in failing or address in cast("list[str]", health.get("sought", ())):
             return True
     return False

@@ -21,9 +21,8 @@ def lacks_views(node: KnownNode) -> bool:
 
 def takes_join(node: KnownNode, here: str) -> bool:
     """Return whether `join --fix`, typed at the address `here`, is meant for a node."""
-    return not (
-        node["address"] == here or node.get("diskless") or node["state"] == "lost"
-    )
+    has_login = not (node.get("diskless") or node.get("behind_nat"))
+    return has_login and node["address"] != here and node["state"] != "lost"
 
 
 def login_of(node: LoginNode) -> str:

@@ -71,6 +71,7 @@ class KnownNode(NodeRow):
 
     id: str
     diskless: bool
+    behind_nat: bool
 
 
 async def nodes(call: Call) -> None:

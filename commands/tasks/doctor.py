@@ -183,6 +183,10 @@ def _unreachable(address: str, outcome: str, node: NodeReport | None = None) -> 
     if node and node.get("diskless"):
         look = "look at its screen, or start it from its stick again"
         return Problem("it does not answer", f"{look}\n{forget}")
+    if node and node.get("behind_nat"):
+        start = "it is behind NAT, so start it on that machine: leoronic --background"
+        again = "if it is running, type there: leoronic_join USER@HOST_OF_A_COMRADE"
+        return Problem("it is not connected", f"{start}\n{again}\n{forget}")
     if outcome == "refused":
         return Problem("Leoronic is not running there", f"{join}\n{forget}")
     return Problem("it does not answer", f"{ping}\nif it is: {join}\n{forget}")
@@ -193,7 +197,12 @@ def _check_links(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem]
         return
     port = node["port"]
     for other in nodes:
-        if "hears" in other and other["id"] not in (node["id"], *node["hears"]):
+        is_linked = other["id"] in (node["id"], *node["hears"])
+        # Where NAT rules out a link, the two work together through other comrades.
+        is_shadowed = node.get("behind_nat") and node["address"] == other["address"]
+        if "hears" in other and not (
+            is_linked or other.get("behind_nat") or is_shadowed
+        ):
             test = f"nc -vz {other['address']} {port}"
             yield Problem(
                 f"it has no link with {other['name']}; TCP port {port} may be closed",

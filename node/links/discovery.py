@@ -8,6 +8,9 @@ a beacon once. It dials LEORONIC_PEERS and known members until there is a link, 
 after a link breaks; a refusal then proves that the process is dead. The address that it
 announces is the one at which most of its peers reach it.
 
+It also dials its contacts (address_book.py). While it has company and misses nobody,
+that happens only as often as it sends a beacon.
+
 Of two links to one process, the end that dialled chooses. It hangs up if it already has
 a link; otherwise its first frame says that it uses this one, so an older one must be
 dead. If both ends dial at once, the link of the lower node id stays. Of two processes
@@ -24,10 +27,12 @@ from __future__ import annotations
 
 import socket
 from contextlib import suppress
+from typing import Callable, Mapping
 
 import net
 from net import End, Mismatch, Why
 from node.config.node_settings import Settings
+from node.futures import LoopFuture
 from node.links.beacons import (
     ADDRESSES_MAX,
     HERE,
@@ -111,6 +116,7 @@ class Health(TypedDict):
     hears: list[str]  # node ids
     failing: list[tuple[str, str]]  # addresses, and how dialling them ends
     port: int
+    sought: list[str]  # all addresses that it keeps dialling
 
 
 class Links:
@@ -127,12 +133,17 @@ class Links:
         """Start to listen, or raise OSError."""
         self.links: dict[str, net.Link] = {}  # those that the core knows, by node id
         self.targets: dict[str, str] = {}  # addresses to dial, and their node if known
+        # Called with a link that this end has dialled, once it is in use.
+        self.on_contact: Callable[[net.Link], object] = lambda link: None
+        self.is_vacated: Callable[[str], bool] = lambda address: False
         self._loop, self._core, self._owner = loop, core, owner
         self._keyring, self._config = keyring, config
         self._me = net.PeerHello(core.me.node_id, core.me.writer)
         self._open: dict[net.Link, None] = {}  # every connection, the oldest first
         self._unmet: dict[str, Unmet] = {}  # by address
         self._members: dict[str, str] = {}
+        self._contacts: Mapping[str, str] = {}
+        self._trials: dict[net.Link, LoopFuture[net.Link]] = {}  # see `try_address`
         self._peers = Peers(loop, config.peers, self._is_linked, self._update_targets)
         loop.timers[self._tell_why_alone] = loop.clock() + ALONE_S
         self._listener = bound(socket.SOCK_STREAM, config.address, config.port)
@@ -147,19 +158,27 @@ class Links:
             self._announce()
         self._update_targets()
 
-    def know(self, members: dict[str, str]) -> None:
-        """Replace the addresses of the known members, which are given by node id."""
-        self._members = members
+    def know(
+        self, members: dict[str, str], contacts: Mapping[str, str] | None = None
+    ) -> None:
+        """Replace the members' addresses, by node id, and the contacts, by address."""
+        self._members, self._contacts = members, contacts or {}
         self._update_targets()
 
     def _update_targets(self) -> None:
-        self.targets = dict.fromkeys(self._peers.addresses, "")
+        self.targets = {**dict.fromkeys(self._peers.addresses, ""), **self._contacts}
         self.targets.update((address, node) for node, address in self._members.items())
         self._dial_missing()
 
     def _is_linked(self, address: str) -> bool:
         """Return whether an address leads to a linked node, or to this one."""
         return address not in self.targets or self.targets[address] in self.links
+
+    def _is_missed(self, address: str) -> bool:
+        """Return whether a comrade should answer at an address without a link."""
+        is_named = address in self._members.values() or address in self._peers.addresses
+        is_only_a_contact = address in self._contacts and not is_named
+        return not (is_only_a_contact or self.is_vacated(address))
 
     def _announce(self) -> None:
         """Say on each network, now and then, that this comrade is here."""
@@ -203,17 +222,28 @@ class Links:
             if address not in dialling:
                 self.dial(address)
         if missing:
-            self._loop.timers[self._dial_missing] = self._loop.clock() + REDIAL_S
+            is_urgent = not self.links or any(map(self._is_missed, missing))
+            pause_s = REDIAL_S if is_urgent else SETTLED_S
+            self._loop.timers[self._dial_missing] = self._loop.clock() + pause_s
             self._peers.refresh()
 
     def dial(self, address: str) -> None:
         """Connect to an address."""
-        codec, config = self._keyring.codec(self._me, is_client=True), self._config
         with suppress(OSError):  # No descriptor is free.
-            link = net.dial(
-                self._loop, self, address, config.port, codec, config.address
-            )
-            self._open[link] = None
+            self._connect(address)
+
+    def try_address(self, address: str) -> LoopFuture[net.Link]:
+        """Dial an address that may be wrong, so a failure is not remembered.
+
+        The result is the link, once it has authenticated or ended. Raises OSError.
+        """
+        return self._trials.setdefault(self._connect(address), LoopFuture())
+
+    def _connect(self, address: str) -> net.Link:
+        codec, config = self._keyring.codec(self._me, is_client=True), self._config
+        link = net.dial(self._loop, self, address, config.port, codec, config.address)
+        self._open[link] = None
+        return link
 
     def _accept(self) -> None:
         try:
@@ -239,12 +269,17 @@ class Links:
     def on_peer(self, link: net.Link) -> None:
         """A comrade has authenticated. The end that dialled decides about the link."""
         self._unmet.pop(link.address, None)
-        if link.address in self.targets:
+        expected = self.targets.get(link.address)
+        # A virtual machine's link comes from its host, which may have its own comrade.
+        if expected is not None and (link.is_dialled or expected not in self.links):
             self.targets[link.address] = link.node
         if link.is_dialled and link.node in self.links:
             link.bye()
         elif link.is_dialled:
             self._use(link)
+            self.on_contact(link)
+        if link in self._trials:
+            self._trials.pop(link).resolve(link)
 
     def on_frame(self, link: net.Link, kind: str, fields: net.Fields) -> None:
         """Pass a frame on. On an accepted link, the first one puts it in use."""
@@ -268,7 +303,9 @@ class Links:
     def on_ended(self, link: net.Link) -> None:
         """A link or a dial has ended."""
         self._open.pop(link, None)
-        if self.links.get(link.node) is link:
+        if link in self._trials:
+            self._trials.pop(link).resolve(link)
+        elif self.links.get(link.node) is link:
             del self.links[link.node]
             soon = self._loop.clock() + BROKEN_S
             self._loop.timers.update({self._dial_missing: soon, self._announce: soon})
@@ -321,6 +358,9 @@ class Links:
         return Health(
             strange={**unresolved, **strange},
             hears=sorted(self.links),
-            failing=[(address, unmet.how) for address, unmet in recent.items()],
+            failing=[
+                (a, unmet.how) for a, unmet in recent.items() if self._is_missed(a)
+            ],
             port=self._config.port,
+            sought=[a for a in self.targets if not self._is_linked(a)],
         )

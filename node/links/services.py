@@ -106,6 +106,10 @@ class Service(str, Enum):
 
     # On a comrade: list the nodes of the cluster.
     NODES = "nodes"
+    # On a comrade: say from which address the asking comrade's link comes.
+    ORIGIN = "origin"
+    # On a comrade: dial some addresses once, and say how each dial has ended.
+    DIAL = "dial"
     # Report problems, for leoronic_doctor.
     HEALTH = "health", PilotAccess.SERVES
     # Report the settings in force.

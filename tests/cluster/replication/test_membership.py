@@ -168,6 +168,13 @@ def test_nodes_that_share_a_name_are_told_apart():
     assert view.names() == {**names, F: "pc@10.0.0.4.ffff"}
 
 
+def test_clones_behind_nat_are_told_apart():
+    view = View(b="a", c="a")
+    for comrade in (B, C):
+        view.hear(comrade, links=[A], name="pc", address="10.0.2.15")
+    assert view.names() == {A: "old9", B: "pc@10.0.2.15.bbbb", C: "pc@10.0.2.15.cccc"}
+
+
 def test_a_machine_that_comes_back_with_an_empty_disk_is_one_node():
     view = View(c="ab", b="c")
     view.hear(B, name="pc")

@@ -272,6 +272,13 @@ def test_a_machine_is_kept_free_by_all_its_workers():
     assert bench.take(workers[1]) is big
 
 
+@pytest.mark.parametrize("other", [{"name": "pc"}, {"site": "b", "behind_nat": True}])
+def test_machines_behind_nat_do_not_share_cores_for_having_one_address(other):
+    bench = Bench()
+    workers = [bench.worker(1, whole=True), bench.worker(2, whole=True, **other)]
+    assert [worker.machine for worker in workers] == [[worker] for worker in workers]
+
+
 def test_a_refused_task_is_offered_again_with_backoff_and_elsewhere_at_once():
     bench = Bench()
     worker, other = bench.worker(1), bench.worker(2)

@@ -156,6 +156,16 @@ def test_doctor_reports_each_problem_once_with_its_fix(name, value, text, remedy
     assert text in problem and remedy in fix
 
 
+def test_doctor_expects_no_dial_to_a_machine_behind_nat():
+    nodes = [node(1), node(2), node(3)]
+    for laptop in nodes[:2]:
+        laptop.update(behind_nat=True, hears=[nodes[2]["id"]])
+    assert not any(findings(one, nodes) for one in nodes)
+    del nodes[0]["wall"]
+    ((_, fix),) = findings(nodes[0], nodes)
+    assert "behind NAT" in fix and "ping" not in fix
+
+
 def test_versions_are_compared_as_numbers():
     old, new = dict(node(1), version="1.9"), dict(node(2), version="1.10")
     assert len(findings(old, [old, new])) == 1 and not findings(new, [old, new])

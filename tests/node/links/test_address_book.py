@@ -48,3 +48,30 @@ def test_a_forgotten_machine_is_missed_nowhere_until_it_returns(book):
     assert book.is_vacated(OLD) and book.is_vacated(NEW) and not book.to_dial()
     meet(book, laptop=NEW)
     assert not book.is_vacated(NEW)
+
+
+def test_a_contact_outlasts_membership_and_restarts_until_it_is_forgotten(book):
+    assert book.note_contact(OLD, "laptop") and not book.note_contact(OLD, "laptop")
+    meet(book, desk=OTHER)
+    book = AddressBook(book.to_store())
+    assert book.contacts == {OLD: "laptop"} and OLD not in book.to_dial().values()
+    book.forget([OLD])
+    assert not book.contacts
+
+
+def test_a_contact_follows_its_comrade_and_is_forgotten_with_it(book):
+    book.note_contact(OLD, "laptop")
+    book.note_contact(NEW, "laptop")  # a forwarded port, which it does not announce
+    assert book.contacts == {NEW: "laptop"}
+    book.note_present({"me": HERE})
+    book.forget([OLD])
+    assert not book.contacts
+
+
+def test_nobody_is_missed_at_an_address_behind_nat_unless_another_comrade_has_it(book):
+    book.note_members({"laptop": OLD, "twin": OTHER, "desk": OTHER}, {"laptop", "twin"})
+    book.note_present({"me": HERE})
+    assert book.note_private([OLD, OTHER]) and not book.note_private([OLD, OTHER])
+    book = AddressBook(book.to_store())
+    assert book.to_dial() == {"desk": OTHER}
+    assert book.is_vacated(OLD) and not book.is_vacated(OTHER)

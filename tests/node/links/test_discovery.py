@@ -249,6 +249,26 @@ def test_with_discovery_off_only_named_addresses_are_dialled(lan, monkeypatch):
     assert set(a.links.targets) == {"127.0.0.2"}
 
 
+def test_a_silent_contact_is_no_problem_and_is_dialled_seldom_in_company(lan):
+    a, b = lan.peer(1, "a"), lan.peer(2, "b", peers=(1,))
+    lan.until(lambda: are_joined(a, b))
+    a.links.know({}, {"127.0.0.3": "c" * 16})
+    lan.advance(discovery.SETTLED_S / 2)
+    assert len(a.core.of("on_dial_refused")) == 1 and not a.links.health()["failing"]
+    c = lan.peer(3, "c")
+    lan.until(lambda: are_joined(a, c))
+
+
+def test_an_address_that_is_only_tried_is_not_remembered(lan):
+    a, b = lan.peer(1, "a"), lan.peer(2, "b")
+    contacts = []
+    a.links.on_contact = contacts.append
+    wrong, right = a.links.try_address("127.0.0.3"), a.links.try_address(b.address)
+    lan.until(lambda: wrong.is_done and are_joined(a, b))
+    assert wrong.result().how == "refused" and contacts == [right.result()]
+    assert not a.links.health()["failing"]
+
+
 def test_members_that_appear_at_once_are_dialled_once_each(lan, monkeypatch):
     dialled = []
     monkeypatch.setattr(net, "dial", lambda *args: Dial(args[2], dialled))
