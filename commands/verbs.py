@@ -172,6 +172,8 @@ _ENTRIES = (
     VerbEntry("update_attach", "commands.attaching", is_late=True),
     # For join and leave.
     VerbEntry("identity", "commands.machines.identity", local=_always, is_late=True),
+    VerbEntry("dial", "commands.machines.dialling", is_late=True),
+    VerbEntry("dialable", "commands.machines.dialling", is_late=True),
     VerbEntry("take_over", "commands.machines.leaving", is_late=True),
     VerbEntry("forget", "commands.machines.leaving", is_late=True),
     # For a PC that has booted from a stick.

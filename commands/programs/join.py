@@ -121,6 +121,7 @@ class Joiner:
                 seen = {node["address"] for node in client.present_nodes()}
                 if seen.issuperset(report.addresses):
                     return report
+                visit.dial()  # It may have seen another machine with our address.
                 time.sleep(POLL_S)
         raise Refused(
             "its node runs, but this one does not see it. See: leoronic_doctor"

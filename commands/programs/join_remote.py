@@ -10,11 +10,12 @@ import os
 import socket
 import subprocess
 import time
+from contextlib import suppress
 from typing import Mapping, Sequence
 
 from commands.machines.identity import NodeIdentity
-from commands.port.errors import Refused
-from commands.programs import client, join_settings, remote_boot, remote_home
+from commands.port.errors import CommandError, Refused
+from commands.programs import client, join_settings, meeting, remote_boot, remote_home
 from commands.programs.remote_boot import CRON, SYSTEMCTL, UNIT
 from commands.programs.remote_home import FOLDER, LAUNCHER, STEP, WORK, Invitation
 from node import program
@@ -23,7 +24,7 @@ from records.compat import NamedTuple
 
 JOINED = "joined"  # the kind of that answer
 SUDO_S = 60.0
-MEETING_S = 5.0  # for a node that has only just started
+MEETING_S = 12.0  # for a node that has only just started, or has to be dialled
 NO_STARTER = (
     "was not changed: it cannot start Leoronic at boot, because it has no cron and "
     "systemd does not run your programs without a login"
@@ -70,6 +71,7 @@ def _join(invitation: Invitation, plan: JoinPlan) -> JoinReport:
     if not was_running:
         _refuse_foreign_cookie()
         remote_home.refuse_foreign_folder()
+        _refuse_stranded_ghost(invitation, plan, environment)
     if plan.starts_at_boot and not (plan.may_be_fixed or remote_boot.best_starter()):
         return _refuse_boot(was_running)
     starter = _choose_starter(plan)
@@ -87,7 +89,9 @@ def _join(invitation: Invitation, plan: JoinPlan) -> JoinReport:
     if not is_running:
         invitation.answer(STEP, "starting Leoronic")
         _start(plan, environment)
-    return _report(plan, sorted(invitation.await_cluster()), was_running)
+    addresses = sorted(invitation.await_cluster())
+    invitation.answer(remote_home.PLACE, invitation.whereabouts_of_node())
+    return _report(plan, addresses, was_running)
 
 
 def _report(plan: JoinPlan, addresses: list[str], was_running: bool) -> JoinReport:
@@ -130,6 +134,16 @@ def _refuse_foreign_address(environment: Mapping[str, str]) -> None:
         ) from None
 
 
+def _refuse_stranded_ghost(
+    invitation: Invitation, plan: JoinPlan, environment: Mapping[str, str]
+) -> None:
+    """Nobody can dial a ghost. A firewall may be opened later, but NAT stays."""
+    if plan.is_ghost and meeting.ssh_ends()[0] not in ("", *invitation.peers):
+        config = join_settings.checked(environment)
+        if not meeting.can_reach(invitation.peers, config.port, config.discovery):
+            invitation.give_up(invitation.whereabouts(is_ghost=True))
+
+
 def _choose_starter(plan: JoinPlan) -> str:
     """Return what is to start the node at boot, if that is to be arranged now."""
     is_stranded = remote_boot.has_stranded_unit()
@@ -144,12 +158,14 @@ def _has_our_node(invitation: Invitation) -> bool:
     """Return whether a node runs. One that is starting, as after a boot, is awaited."""
     if not remote_home.is_running():
         return remote_home.await_answer(join_settings.checked(os.environ).home)
-    deadline = time.monotonic() + MEETING_S
-    while not invitation.seen_nodes():
-        if time.monotonic() > deadline:
-            raise Refused("a node of another cluster is running there. Stop it first")
-        time.sleep(remote_home.POLL_S)
-    return True
+    if invitation.meet(MEETING_S):
+        return True
+    with suppress(CommandError, OSError):  # It is too old to say who it is.
+        settings = remote_home.running_settings()
+        has_our_port = settings["LEORONIC_PORT"] == invitation.port
+        if has_our_port and _is_our_cookie(settings["LEORONIC_COOKIE_FILE"]):
+            invitation.give_up(invitation.whereabouts_of_node())
+    raise Refused("a node of another cluster is running there. Stop it first")
 
 
 def _are_set(
@@ -182,9 +198,14 @@ def _ask_for_stop() -> JoinReport:
     return JoinReport([], outcome, node, is_refused=True)
 
 
+def _is_our_cookie(path: str) -> bool:
+    ours = program.read(f"{program.FOLDER}/{COOKIE_NAME}")
+    return program.read(path).strip() == ours.strip()
+
+
 def _refuse_foreign_cookie() -> None:
-    path, ours = remote_home.cookie_in_place(), f"{program.FOLDER}/{COOKIE_NAME}"
-    if path and program.read(path).strip() != program.read(ours).strip():
+    path = remote_home.cookie_in_place()
+    if path and not _is_our_cookie(path):
         raise Refused(f"{path} is another cluster's cookie. Remove it first")
 
 

@@ -11,19 +11,22 @@ import os
 import subprocess
 import time
 from contextlib import contextmanager, suppress
-from typing import Iterator, Mapping
+from typing import Iterator, Mapping, NoReturn
 
 from commands.port.errors import CommandError, Refused
-from commands.programs import client
+from commands.programs import client, meeting
 from node import program
 from node.config import homes
 from node.config.cookie import COOKIE_NAME
+from node.config.node_settings import is_unicast
 from node.terminal import show
 from node.update.replacing import UpdateError, replace
 from records.compat import NamedTuple
 
 PLAN_NAME = "join.json"
 STEP = "step"  # the kind of answer that says what is being done
+# The kinds that have Whereabouts: for later use, to ask for a dial, and to give up.
+PLACE, DIAL_ME, UNMET = "place", "dial", "unmet"
 INCOMPLETE = ".leoronic_incomplete"  # in FOLDER, while the program is copied or removed
 FOLDER = os.path.expanduser("~/leoronic")
 WORK = os.path.expanduser("~/leoronic-work")
@@ -32,6 +35,7 @@ BACKUP = os.path.join(FOLDER, ".leoronic_previous")
 GHOST_LOG = os.path.join(FOLDER, ".leoronic_ghost.log")
 LAUNCHER = ("bash", os.path.join(FOLDER, "leoronic"))
 JOIN_S = 30.0  # for a node that has started to meet the others
+DIAL_ME_S = 2.0  # between two requests; by the first, its own dials have ended
 START_S = 600.0  # for a node that is still starting, on a very slow machine
 POLL_S = 0.2
 
@@ -73,7 +77,7 @@ class Invitation(NamedTuple):
         }
         if all(peer.startswith("127.") for peer in self.peers):
             # Such a cluster grows only on its own machine, by another loopback address.
-            own = "".join(os.environ.get("SSH_CONNECTION", "").split()[2:3])
+            own = meeting.ssh_ends()[1]
             if not own.startswith("127."):
                 raise Refused(
                     "the cluster listens on loopback only. Unset LEORONIC_ADDRESS"
@@ -87,21 +91,45 @@ class Invitation(NamedTuple):
             seen = {row["address"] for row in client.present_nodes(home=home)}
         except CommandError:
             return set()
-        return seen if seen & set(self.peers) else set()
+        caller, own = meeting.ssh_ends()
+        # A comrade that has dialled over a VPN announces its address there.
+        ours = {*self.peers, caller} if caller != own else set(self.peers)
+        return seen if seen & ours else set()
+
+    def whereabouts(self, is_ghost: bool, address: str = "") -> meeting.Whereabouts:
+        """Describe this machine for the other. `address` is its LEORONIC_ADDRESS."""
+        own, caller = meeting.own_addresses(address), meeting.ssh_ends()[0]
+        return meeting.Whereabouts(own, caller, self.peers, self.port, is_ghost)
+
+    def whereabouts_of_node(self, home: str = "") -> meeting.Whereabouts:
+        """The same for a running node."""
+        address = running_settings(home)["LEORONIC_ADDRESS"]
+        is_ghost = client.identity(home)["is_ghost"]
+        return self.whereabouts(is_ghost, address if is_unicast(address) else "")
+
+    def meet(self, seconds: float, home: str = "") -> set[str]:
+        """Return `seen_nodes` once there are any. Meanwhile, ask to be dialled."""
+        start = asked_at = time.monotonic()
+        while True:
+            is_late = time.monotonic() > start + seconds
+            addresses = self.seen_nodes(home)
+            if addresses or is_late:
+                return addresses
+            if time.monotonic() > asked_at + DIAL_ME_S:
+                with suppress(CommandError):  # Before 1.4, a node lacks `identity`.
+                    self.answer(DIAL_ME, self.whereabouts_of_node(home))
+                asked_at = time.monotonic()
+            time.sleep(POLL_S)
+
+    def give_up(self, whereabouts: meeting.Whereabouts) -> NoReturn:
+        """Exit, and let the other machine explain why the two have not met."""
+        self.answer(UNMET, whereabouts)
+        raise SystemExit(Refused.code)
 
     def await_cluster(self, home: str = "") -> set[str]:
-        """Wait until it does, or raise Refused."""
+        """Wait until a node here sees our cluster, or give up."""
         self.answer(STEP, "waiting until it reaches the other machines")
-        deadline = time.monotonic() + JOIN_S
-        while time.monotonic() < deadline:
-            addresses = self.seen_nodes(home)
-            if addresses:
-                return addresses
-            time.sleep(POLL_S)
-        raise Refused(
-            f"its node cannot reach {' or '.join(self.peers)}; it keeps trying. "
-            f"Open port {self.port} for TCP and UDP in the firewalls of both machines"
-        )
+        return self.meet(JOIN_S, home) or self.give_up(self.whereabouts_of_node(home))
 
 
 def _try_lock(descriptor: int) -> bool:
@@ -125,6 +153,12 @@ def is_running(home: str = "") -> bool:
     except CommandError:
         return False
     return True
+
+
+def running_settings(home: str = "") -> dict[str, str]:
+    """Return the settings of this machine's node, as `leoronic config` shows them."""
+    rows = json.loads(client.ask("config", "--json", home=home))
+    return {row["name"]: row["value"] for row in rows}
 
 
 def await_answer(home: str) -> bool:

@@ -186,11 +186,17 @@ def overrides(host: str, options: Sequence[str] = ()) -> list[str]:
 
     Older versions of ssh reject some, so only those that this one lists are returned.
     """
+    known = configuration(host, options)
+    return [f"-o{name}={to}" for name, to in OVERRIDES.items() if name.lower() in known]
+
+
+def configuration(host: str, options: Sequence[str] = ()) -> dict[str, str]:
+    """Return the options that ssh would use for a host; names are in lower case."""
     listing = subprocess.run(
         ["ssh", *options, "-G", "--", host], input=b"", capture_output=True
     )
-    known = {line.split(" ")[0] for line in os.fsdecode(listing.stdout).splitlines()}
-    return [f"-o{name}={to}" for name, to in OVERRIDES.items() if name.lower() in known]
+    lines = os.fsdecode(listing.stdout).splitlines()
+    return {name: value for name, _, value in (line.partition(" ") for line in lines)}
 
 
 def not_run(said: str) -> str:

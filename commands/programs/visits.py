@@ -11,12 +11,21 @@ import json
 import os
 import shlex
 import shutil
-from contextlib import closing, contextmanager
+import time
+from contextlib import closing, contextmanager, suppress
 from typing import Iterator, Mapping, Sequence
 
 from commands.port.errors import Refused, UsageError
-from commands.programs import client, ssh
-from commands.programs.remote_home import PLAN_NAME, STEP, Invitation
+from commands.programs import client, meeting, ssh
+from commands.programs.remote_home import (
+    DIAL_ME,
+    DIAL_ME_S,
+    PLACE,
+    PLAN_NAME,
+    STEP,
+    UNMET,
+    Invitation,
+)
 from commands.programs.step_line import StepLine
 from node import program
 from node.terminal import say
@@ -72,6 +81,8 @@ def invite() -> tuple[Invitation, bytes]:
         raise Refused("ssh is not installed. On Debian: apt install openssh-client")
     config = {row["name"]: row["value"] for row in client.ask_rows("config", "--json")}
     peers = [n["address"] for n in client.present_nodes() if n["role"] == "comrade"]
+    with suppress(Refused):  # Before 1.5, a node lacks the verb.
+        peers = json.loads(client.ask("dialable")) or peers
     port, discovery = config["LEORONIC_PORT"], config["LEORONIC_DISCOVERY"]
     cookie = program.read(config["LEORONIC_COOKIE_FILE"])
     return Invitation(port, discovery, peers, ssh.MARK), cookie
@@ -94,6 +105,10 @@ class SshVisit:
         script = REMOTE_SCRIPT.format(size=len(archive), option=option)
         self._check = " ".join(map(shlex.quote, ["ssh", *request.ssh_options, host]))
         self._archive, self._first = archive, ssh.Answer("", "", "")
+        self._host, self._ssh_options = host, request.ssh_options
+        self._there: meeting.Whereabouts | None = None
+        self._failures: list[meeting.FailedDial] = []  # of the latest attempt
+        self._dialled_at = time.monotonic()
         self.progress = StepLine(host)
         self.session = ssh.SshSession(
             request.ssh_to(host), script, self.progress.errors
@@ -106,8 +121,8 @@ class SshVisit:
                 self._first = self.session.begin(self._archive)
                 self.progress.step = "sending the program"
             answer = self.session.receive(WORK_S)
-            while answer.kind == STEP:
-                self.progress.step = json.loads(answer.text)
+            while answer.kind in (STEP, PLACE, DIAL_ME, UNMET):
+                self._note(answer)
                 answer = self.session.receive(WORK_S)
         except TimeoutError:
             raise Refused("it does not answer") from None
@@ -118,6 +133,24 @@ class SshVisit:
         if self.session.close() == ssh.SSH_FAILED or self._first.kind == ssh.BEGIN:
             raise Refused(f"ssh failed. Check that this works: {self._check}")
         raise Refused(ssh.not_run(self._first.said))
+
+    def _note(self, answer: ssh.Answer) -> None:
+        """Act on an answer that may come at any time."""
+        if answer.kind == STEP:
+            self.progress.step = json.loads(answer.text)
+            return
+        self._there = meeting.Whereabouts(*json.loads(answer.text))
+        if answer.kind == UNMET:
+            raise Refused(meeting.explain(self._there, self._failures))
+        if answer.kind == DIAL_ME:
+            self.dial()
+
+    def dial(self) -> None:
+        """Have this machine's comrade dial that one, unless it has only just tried."""
+        if self._there and time.monotonic() > self._dialled_at + DIAL_ME_S:
+            options = ssh.configuration(self._host, self._ssh_options)
+            self._failures = meeting.dial(self._there, options.get("hostname", ""))
+            self._dialled_at = time.monotonic()
 
 
 @contextmanager
