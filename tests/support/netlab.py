@@ -15,6 +15,9 @@ a copy of the program that contains the cookie.
 Most faults are made at the switch. A port can be down (unplugged), on another bridge
 (a partition) or isolated (two machines cannot reach each other). A false hardware
 address for a neighbour loses the packets of one direction.
+
+A machine behind NAT is on a bridge of its own, with the second card of a router that
+masquerades. Its default route is the only one in a Lan, and ends at that router.
 """
 
 import json
@@ -91,6 +94,11 @@ def require():
 
 SECOND = "nat0", "nat1"  # the ends of a second card
 DELAY_PARTS = "near", "far", "bridge"  # two taps, and what joins the first to a port
+INNER_CARD, NAT_PARTS = "eth1", ("inner", "private")  # a router's port, and its bridge
+MASQUERADE = """table ip nat { chain out {
+    type nat hook postrouting priority 100; oifname eth0 masquerade; }; }
+table ip filter { chain through {
+    type filter hook forward priority 0; iifname eth0 ct state new drop; }; }"""
 
 
 class Machine(Member):
@@ -216,6 +224,10 @@ class Lan:
         self.prefix = "%s-%d-%d" % (PREFIX, os.getpid(), Lan.made)
         self.switch = self.prefix + "-switch"
         self.spaces, self.all, self._taps = [], [], set()
+        self.routers, self._gateways = (
+            {},
+            {},
+        )  # by the namespace of a machine behind NAT
         remove_orphans()
         try:
             self._space(self.switch)
@@ -259,11 +271,42 @@ class Lan:
         self._switch("tuntap", "add", name, "mode", "tap")
         self._switch("link", "set", name, "master", "br0", "up")
 
+    def hide(self, machine, address="10.0.2.15"):
+        """Put a machine behind NAT, or give it another address there."""
+        if machine.space not in self.routers:
+            self.routers[machine.space] = self._add_router(machine)
+        gateway = self._gateways[machine.space] = address.rpartition(".")[0] + ".1"
+        router, machine.address = self.routers[machine.space], address
+        for host, card, own in (
+            (router, INNER_CARD, gateway),
+            (machine, "eth0", address),
+        ):
+            host.ip("addr", "flush", "dev", card)
+            host.ip("addr", "add", own + "/24", "dev", card)
+        machine.ip("route", "replace", "default", "via", gateway)
+        self.prove_closed()
+
+    def _add_router(self, machine):
+        requires.programs("nft")
+        router = self.machine()
+        port, bridge = (router.port_name + part for part in NAT_PARTS)
+        peer = ["peer", "name", INNER_CARD, "netns", router.space]
+        self._switch("link", "add", bridge, "up", "type", "bridge")
+        self._switch("link", "add", port, "type", "veth", *peer)
+        for name in port, machine.port_name:
+            self._switch("link", "set", name, "master", bridge, "up")
+        router.ip("link", "set", INNER_CARD, "up")
+        run(*router.prefix, "sh", "-c", "echo 1 >/proc/sys/net/ipv4/ip_forward")
+        run(*router.prefix, "nft", MASQUERADE)
+        return router
+
     def prove_closed(self):
         """Fail unless the machines can reach only each other."""
         host = os.stat("/proc/self/ns/net")
         ports = {machine.port_name for machine in self.all} | self._taps
         ports |= {port + part for port in ports for part in DELAY_PARTS}
+        routers = {router.space: router.port_name for router in self.routers.values()}
+        ports |= {port + part for port in routers.values() for part in NAT_PARTS}
         for space in self.spaces:
             made = os.stat("/run/netns/" + space)
             assert (made.st_dev, made.st_ino) != (host.st_dev, host.st_ino), space
@@ -271,9 +314,13 @@ class Lan:
             found = {line.split(": ")[1].partition("@")[0] for line in links}
             found -= {*IDLE, *SECOND}  # the second card leads to itself
             wanted = {"br0", "br1"} | ports if space == self.switch else {"eth0"}
+            wanted |= {INNER_CARD} if space in routers else set()
             assert found <= wanted, "%s has %s" % (space, found - wanted)
             routes = run("ip", "-n", space, "route", "show", "table", "all")
             routes = re.sub(r".* dev %s .*" % SECOND[0], "", routes)
+            if space in self._gateways:
+                to_router = "default via %s dev eth0" % self._gateways[space]
+                routes = routes.replace(to_router, "", 1)
             assert "default" not in routes and " via " not in routes, (space, routes)
             veths = run("ip", "-n", space, "-o", "link", "show", "type", "veth")
             for cable in (one for one in veths.splitlines() if SECOND[0] not in one):

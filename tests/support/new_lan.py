@@ -142,5 +142,5 @@ def new_lan(tmp_path):
         yield lan
         for machine in lan.all:
             machine.power_off()
-            for log in machine.user_home.glob(".*/**/log"):
+            for log in machine.top.glob("home/*/.*/**/log"):
                 print(f"{machine.name}:\n{log.read_text()[-4000:]}")
