@@ -10,8 +10,10 @@ import pytest
 from tests.support import bare_lan, netlab
 from tests.support.helpers import until
 from tests.support.new_lan import equip_laptop, install, new_lan
+from tests.support.releases import V1_4, checkout
 
 pytestmark = pytest.mark.timeout(1800)  # with debootstrap
+only_old2 = pytest.mark.parametrize("lan", [1], ids=["old2"], indirect=True)
 COUNTER = """table ip dials { chain out {
     type filter hook output priority 0; tcp dport 7117 tcp flags syn counter; }; }"""
 FIREWALL = """table ip wall { chain in {
@@ -19,9 +21,9 @@ FIREWALL = """table ip wall { chain in {
 
 
 @pytest.fixture
-def lan(tmp_path):
+def lan(tmp_path, request):
     """The laptop old1 is behind NAT, and has typed the README's first two lines."""
-    with new_lan(tmp_path) as lan:
+    with new_lan(tmp_path, getattr(request, "param", 2)) as lan:
         lan.hide(lan.first)
         type_(lan.first, "leoronic --background")
         yield lan
@@ -81,11 +83,12 @@ def assert_works(laptop, worker, megabytes=3):
 
 
 @pytest.mark.ci
+@only_old2
 def test_a_laptop_joins_a_machine_and_finds_it_again_after_restarts(lan):
-    laptop, old2, old3 = lan.all[:3]
-    code, said = attempt(laptop, "leoronic join --ghost ann@old3")
+    laptop, old2 = lan.all[:2]
+    code, said = attempt(laptop, "leoronic join --ghost ann@old2")
     assert code == 1 and "as a comrade first" in said
-    assert not [*old3.user_home.glob("*leoronic*")]
+    assert not [*old2.user_home.glob("*leoronic*")]
 
     type_(laptop, "leoronic join ann@old2")
     laptop.power_off()
@@ -161,8 +164,9 @@ def test_a_machine_is_found_after_it_has_ceased_to_be_a_member(lan):
     await_nodes(laptop, 2)
 
 
+@only_old2
 def test_a_firewall_is_named_and_a_tunnel_for_ssh_does_no_harm(lan):
-    laptop, old2, old3 = lan.all[:3]
+    laptop, old2 = lan.all[:2]
     nft(old2, FIREWALL)
     for _ in "installs", "finds it running":
         code, said = attempt(laptop, "leoronic join ann@old2")
@@ -174,7 +178,22 @@ def test_a_firewall_is_named_and_a_tunnel_for_ssh_does_no_harm(lan):
     assert_well(laptop, old2)
 
 
+@only_old2
+def test_a_running_release_is_updated_first(lan):
+    laptop, old2 = lan.all[:2]
+    stop(laptop)
+    shutil.copytree(str(checkout(V1_4.commit)), str(laptop.user_home / "old"))
+    laptop.own(laptop.user_home)
+    type_(laptop, "rm -r .leoronic; cp -p leoronic/.leoronic_cookie old")
+    type_(laptop, "bash old/leoronic --background")
+    code, said = attempt(laptop, "leoronic join ann@old2")
+    assert code == 1 and "the cluster runs 1.4" in said and "firewall" not in said
+    type_(laptop, "leoronic update && leoronic join ann@old2")
+    assert_works(laptop, old2)
+
+
 @pytest.mark.parametrize("address", ["10.0.2.15", "172.20.5.7"])
+@only_old2
 def test_two_laptops_share_a_machine(lan, tmp_path, address):
     laptop, old2 = lan.all[:2]
     second = lan.machine()

@@ -121,13 +121,13 @@ def equip_laptop(laptop, others, keys):
 
 
 @contextmanager
-def new_lan(tmp_path):
+def new_lan(tmp_path, count=2):
     """Yield the laptop old1 and the bare old2 and old3, where only sshd runs."""
     netlab.require()
     requires.programs("ssh", "sshd")
     netlab.run("ssh-keygen", "-qt", "ed25519", "-N", "", "-f", str(tmp_path / "key"))
     with closing(bare_lan.BareLan()) as lan:
-        laptop, others = lan.first, [lan.machine(), lan.machine()]
+        laptop, others = lan.first, [lan.machine() for _ in range(count)]
         lan.prove_closed()
         bare_lan._make_devices(lan.scratch / "dev")
         install(lan, laptop, bare_lan.HOST)

@@ -169,8 +169,9 @@ def test_nodes_that_share_a_name_are_told_apart():
 
 
 def test_clones_behind_nat_are_told_apart():
-    view = View(b="a", c="a")
+    view = View()
     for comrade in (B, C):
+        view.link(comrade)
         view.hear(comrade, links=[A], name="pc", address="10.0.2.15")
     assert view.names() == {A: "old9", B: "pc@10.0.2.15.bbbb", C: "pc@10.0.2.15.cccc"}
 
