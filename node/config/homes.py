@@ -95,7 +95,8 @@ def _is_used_by_another_machine(home: str) -> bool:
 
 def place_of(home: str) -> str:
     """Return what a copy of a state directory lacks: its inode and these cards."""
-    cards = sorted(os.listdir(CARDS)) if os.path.isdir(CARDS) else []
+    is_wsl = "microsoft" in os.uname().release.lower()  # Each start makes a new card.
+    cards = sorted(os.listdir(CARDS)) if os.path.isdir(CARDS) and not is_wsl else []
     addresses = [_permanent_address(os.path.join(CARDS, card)) for card in cards]
     return " ".join([str(os.stat(home).st_ino), *filter(None, addresses)])
 

@@ -196,6 +196,7 @@ def test_only_permanent_addresses_identify_a_copied_state_directory(
     tmp_path, monkeypatch
 ):
     monkeypatch.setattr(homes, "CARDS", str(tmp_path / "net"))
+    monkeypatch.setattr(os, "uname", lambda: os.uname_result(["Linux"] * 5))
     card = tmp_path / "net" / "wlan0"
     (card / "device").mkdir(parents=True)
 
@@ -218,6 +219,10 @@ def test_only_permanent_addresses_identify_a_copied_state_directory(
     assert place("da:a1:19:00:00:03", 3) == made_with
     stored_by_format_2 = made_with.split()[0] + " da:a1:19:00:00:01"
     assert homes.is_same_place(stored_by_format_2, made_with)
+
+    wsl = os.uname_result(["Linux", "pc", "5.15.90.1-microsoft-standard-WSL2", "", ""])
+    monkeypatch.setattr(os, "uname", lambda: wsl)
+    assert homes.is_same_place(made_with, place("00:15:5d:00:00:02", 0))
 
 
 def write(path, content=HEX + b"\n", mode=0o600):
