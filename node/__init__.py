@@ -23,6 +23,12 @@ TYPE_CHECKING = False  # typing is not loaded at startup
 if TYPE_CHECKING:
     from importlib.machinery import ModuleSpec
 
+# The scripts and python/leoronic have copies, since each may be the first code to run.
+NOT_LINUX = "Linux is needed; use WSL2 on Windows, and a Linux VM on macOS or BSD"
+if not sys.platform.startswith(("linux", "android")):  # Imports would fail next.
+    sys.stderr.write(f"leoronic: {NOT_LINUX}\n")
+    sys.exit(111)
+
 # -ES: PYTHONPATH and site packages are for tasks. -W: a user's regex may cause
 # warnings. utf8: a file name means the same bytes on all nodes, whatever their locale.
 OPTIONS = ("-ES", "-W", "ignore", "-X", "utf8")
@@ -151,6 +157,10 @@ def _is_on_trial() -> bool:
 
 def _start(module: str, arguments: "list[str]") -> int:
     if module in _LINKED:
+        if not os.path.exists("/proc/self"):
+            fix = "as root, type: mount -t proc proc /proc"
+            sys.stderr.write(f"leoronic: /proc is not mounted; {fix}\n")
+            return 111
         _limit_heap(module)
     # The standard library comes first: a task may write `re.py` into our folder.
     sys.path[:] = [*sys.path[1:], _PROGRAM]  # the first entry was this file's folder

@@ -21,6 +21,7 @@ from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import IO, Sequence
 
+from node import NOT_LINUX
 from records.compat import NamedTuple
 
 MARK = "leoronic-" + os.urandom(8).hex()
@@ -35,10 +36,16 @@ SAID_LINES_MAX, SAID_CHARACTERS_MAX = 8, 300  # for an error message
 # A shell or sftp server that runs in place of the script ends when it reads this, and a
 # login script that asks questions is not left waiting.
 OPENING = b"exit\n" * 20
-FRAME = """set +eu; {begin}
+# Another system ends it before any data is sent. That part must work in bash 3.2.
+FRAME = (
+    f"""set +eu
+if [[ $OSTYPE != linux* && $(uname) != Linux ]]; then echo "{NOT_LINUX}"; exit; fi
+"""
+    """{begin}
 until [[ ${{leoronic_line-}} == {mark} ]]; do read -r leoronic_line || exit; done
 ({script}
 ); {end}"""
+)
 # What ~/.ssh/config may set up for interactive logins, and how to turn it off.
 OVERRIDES = {
     "ClearAllForwardings": "yes",
@@ -200,10 +207,15 @@ def configuration(host: str, options: Sequence[str] = ()) -> dict[str, str]:
 
 
 def not_run(said: str) -> str:
-    """Explain that a login succeeded, but the script did not start."""
+    """Explain that a login succeeded, but the script did not start.
+
+    A system without bash cannot say what it is, so the advice covers that case too.
+    """
+    if NOT_LINUX in said:
+        return NOT_LINUX
     return (
         "the login works, but commands are not run"
         + (f" ({said})" if said else "")
-        + ". The account needs bash, and no ForceCommand or login script may replace "
-        "the command"
+        + f". {NOT_LINUX}. On Linux, the account needs bash, and no ForceCommand or "
+        "login script may replace the command"
     )

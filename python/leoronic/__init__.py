@@ -26,8 +26,14 @@ The names below are imported on first use, because workers and nodes need none o
 
 from __future__ import annotations
 
+import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
+
+if not sys.platform.startswith(("linux", "android")):
+    raise ImportError(
+        "leoronic: Linux is needed; use WSL2 on Windows, and a Linux VM on macOS or BSD"
+    )
 
 if TYPE_CHECKING:
     from .calls import Future, TaskDied
