@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 
 from node.loop import clock
+from node.running.resources import machine_memory
 from records.compat import NamedTuple
 
 
@@ -31,7 +32,7 @@ def sample(directory: str) -> LoadSample:
     """Measure this machine, and the disk of a directory. This may block."""
     ticks = [int(word) for word in _lines("/proc/stat")[0].split()[1:9]]
     idle = ticks[3] + ticks[4]  # including time spent waiting for I/O
-    kib = dict(line.split()[:2] for line in _lines("/proc/meminfo"))
+    memory = machine_memory()
     disk = os.statvfs(directory)
     disk_used = (disk.f_blocks - disk.f_bfree) * disk.f_frsize
     disk_free = disk.f_bavail * disk.f_frsize
@@ -45,8 +46,8 @@ def sample(directory: str) -> LoadSample:
         at=clock(),
         cpu_busy=sum(ticks) - idle,
         cpu_all=sum(ticks),
-        memory=int(kib["MemTotal:"]) << 10,
-        memory_free=int(kib.get("MemAvailable:", kib["MemFree:"])) << 10,
+        memory=memory.total,
+        memory_free=memory.available,
         disk=disk_used + disk_free,  # without the blocks reserved for root, as in df
         disk_free=disk_free,
         received=received,

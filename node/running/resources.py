@@ -10,6 +10,8 @@ from typing import Iterator
 from records.compat import NamedTuple
 
 CGROUPS = "/sys/fs/cgroup"
+MEMINFO = "/proc/meminfo"
+ZFS_CACHE = "/proc/spl/kstat/zfs/arcstats"
 VMSTAT = "/proc/vmstat"
 CPU_PERIOD_US = 100000  # the kernel's default, which container runtimes keep
 
@@ -22,7 +24,16 @@ class Resources(NamedTuple):
     free_memory: int
 
 
+class MachineMemory(NamedTuple):
+    """A machine's memory, in bytes."""
+
+    total: int
+    available: int
+    free_swap: int
+
+
 READ_BYTES = 16 << 10
+_ZFS_ROW = rb"(?m)^(size|c_min|memory_all_bytes) +\d+ +(\d+)"  # name, type, value
 
 
 def read_kernel_file(path: str) -> bytes:
@@ -46,12 +57,28 @@ def oom_kills() -> int:
     return sum(read_numbers(VMSTAT, "oom_kill"))
 
 
+def machine_memory() -> MachineMemory:
+    """Measure the whole machine's memory, whatever the limits of this process."""
+    *memory_kib, swap_kib = read_numbers(MEMINFO, "MemTotal|MemAvailable|SwapFree")
+    total, available = memory_kib[0] << 10, memory_kib[-1] << 10
+    # Old kernels have only the total, which then counts as available.
+    available = min(available + _spare_zfs_cache(total), total)
+    return MachineMemory(total, available, swap_kib << 10)
+
+
+def _spare_zfs_cache(total: int) -> int:
+    """Return the bytes that ZFS would give back. The kernel counts them as used."""
+    rows = re.findall(_ZFS_ROW, read_kernel_file(ZFS_CACHE))
+    cache = {name: int(value) for name, value in rows}
+    # An LXC container sees its own memory, but its host's cache.
+    if cache.get(b"memory_all_bytes", total) > total:
+        return 0
+    return max(cache.get(b"size", 0) - cache.get(b"c_min", 0), 0)
+
+
 def spare_memory() -> tuple[int, int]:
     """Return the bytes that programs can still get, of memory and of swap space."""
-    *memory_kib, swap_kib = read_numbers(
-        "/proc/meminfo", "MemTotal|MemAvailable|SwapFree"
-    )
-    return min(memory_kib) << 10, swap_kib << 10  # Old kernels have only the total.
+    return machine_memory()[1:]
 
 
 def quota_cores() -> float:
@@ -69,10 +96,8 @@ def measure() -> Resources:
     """Measure this machine now."""
     cores = max(int(min(len(os.sched_getaffinity(0)), quota_cores())), 1)
 
-    memory = read_numbers("/proc/meminfo", "MemTotal")[0] << 10
-    available_kib = read_numbers("/proc/meminfo", "MemAvailable")
-    free = available_kib[0] << 10 if available_kib else memory
-    for group in _cgroups("memory"):
+    memory, free, _ = machine_memory()
+    for group in _cgroups("memory"):  # No cgroup is charged for the cache of ZFS.
         for limit in _either(group, "memory.max", "memory.limit_in_bytes"):
             used = sum(_either(group, "memory.current", "memory.usage_in_bytes"))
             cached = read_numbers(group + "/memory.stat", "(?:total_)?inactive_file")
