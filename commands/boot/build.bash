@@ -42,7 +42,7 @@ choose_drivers() {
 
 # Debian's signed GRUB reads /EFI/debian/grub.cfg, so the others do too. None of them searches other disks.
 make_boot_loaders() {
-	local efi=/out/stick/EFI/BOOT modules=(part_msdos fat normal linux echo)
+	local efi=/out/stick/EFI/BOOT modules=(part_msdos fat normal linux echo test cpuid read reboot)
 	cp /usr/lib/shim/shimx64.efi.signed "$efi/BOOTX64.EFI"
 	cp /usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed "$efi/grubx64.efi"
 	grub-mkimage -O i386-efi -p /EFI/debian -o "$efi/BOOTIA32.EFI" "${modules[@]}" all_video

@@ -23,7 +23,17 @@ SPARE_MIB = 3  # for the tables and folders of FAT
 TABLE_AT, TABLE_BYTES = 446, 64
 ACTIVE, EFI_SYSTEM = 0x80, 0xEF
 KERNEL = "linux"
-GRUB_CONFIG = """echo 'Loading Leoronic. Leave the stick in for now.'
+# Only a 32-bit GRUB can meet a 32-bit processor, on which Linux would stop in silence.
+GRUB_CONFIG = """if [ $grub_cpu = i386 ]; then
+  if ! cpuid -l; then
+    echo 'This PC has a 32-bit processor. The Leoronic stick needs a 64-bit one.'
+    echo 'With a 32-bit Linux on its disk, such as Debian 12, the PC can still join.'
+    echo 'Take out the stick, and press Enter to restart.'
+    read
+    reboot
+  fi
+fi
+echo 'Loading Leoronic. Leave the stick in for now.'
 linux /{kernel} quiet loglevel=1
 initrd {files}
 boot

@@ -12,6 +12,7 @@ Pictures of the screens stay in the folder `screens` of the tests' cache.
 import hashlib
 import json
 import os
+import re
 import shutil
 import socket
 import subprocess
@@ -50,7 +51,7 @@ def cache():
 class StickPc:
     """A PC with a disk of its own and a clock that is years behind."""
 
-    def __init__(self, lan, number, image, firmware, card):
+    def __init__(self, lan, number, image, firmware, card, cpu):
         self.name, self._lan = f"pc-00000{number}", lan
         self._folder, self._process = lan.scratch / self.name, None
         self._folder.mkdir()
@@ -59,8 +60,9 @@ class StickPc:
         self._first_checksum = self._checksum()
         shutil.copy(str(image), str(self._folder / "stick"))
         lan.add_tap(f"vm{number}")
-        self._options = f"""-accel tcg -cpu core2duo -m 1024 -nodefaults -display none
+        self._options = f"""-accel tcg -cpu {cpu} -m 1024 -nodefaults -display none
             -vga std -qmp unix:qmp,server,nowait -rtc base=2009-01-01
+            -serial file:serial
             -drive file=disk,format=raw,if=ide -device usb-ehci,id=usb
             -drive file=stick,format=raw,if=none,id=image
             -device usb-storage,bus=usb.0,drive=image,id=stick,bootindex=0
@@ -135,6 +137,11 @@ class StickPc:
         self.photograph(text)
         return shown
 
+    def serial_text(self):
+        """Return what UEFI and GRUB have shown, which UEFI copies to a serial port."""
+        raw = (self._folder / "serial").read_text("latin-1")
+        return re.sub(r"\x1b\[[0-9;=]*[a-zA-Z]", "", raw)
+
     def row(self):
         """Return its row of the laptop's `leoronic nodes`, or {}."""
         rows = self._lan.first.members().values()
@@ -175,10 +182,10 @@ class Classroom:
         self._stack.callback(process.wait)
         self._stack.callback(process.kill)
 
-    def pc(self, image, firmware=BIOS, card="e1000"):
+    def pc(self, image, firmware=BIOS, card="e1000", cpu="core2duo"):
         """Switch on one more PC."""
         self._count += 1
-        pc = StickPc(self._lan, self._count, image, firmware, card)
+        pc = StickPc(self._lan, self._count, image, firmware, card, cpu)
         pc.switch_on()
         self._stack.callback(pc.cut_power)
         return pc

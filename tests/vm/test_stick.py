@@ -58,6 +58,20 @@ def test_it_joins_converts_photos_and_leaves_its_disk_alone(
     assert pc.is_disk_untouched()
 
 
+@pytest.mark.parametrize("firmware", [BIOS, UEFI_32], ids=["bios", "uefi-32"])
+def test_a_32_bit_pc_says_why_it_cannot_start(room, firmware):
+    pc = room.pc(room.image(), firmware, cpu="coreduo")
+    if firmware:
+        until("it explains", lambda: "press Enter" in pc.serial_text(), BOOT_S)
+    shown = pc.serial_text() if firmware else pc.await_screen("press Enter")
+    pc.photograph("32 bits with " + ("UEFI" if firmware else "a BIOS"))
+    assert "This PC has a 32-bit processor" in shown and "Loading" not in shown
+    pc.order("set-action", reboot="shutdown")  # The emulator ends at a restart.
+    pc.order("send-key", keys=[{"type": "qcode", "data": "ret"}])
+    pc.await_off()
+    assert pc.is_disk_untouched()
+
+
 def test_two_pcs_from_one_image_lose_no_task_in_a_power_cut(room):
     user, image = User(room.laptop), room.image()
     room.start_router()
