@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 import shlex
 import shutil
 import signal
 import subprocess
-from collections import deque
 from contextlib import contextmanager
 from hashlib import sha256
 from pathlib import Path
@@ -33,7 +33,18 @@ LINES_SHOWN = 6  # of a build that has failed
 
 OFFLINE = (
     "Debian's packages could not be fetched. The first image needs the internet "
-    "(behind a proxy, set http_proxy) and a current debian-archive-keyring"
+    "(behind a proxy, set http_proxy)"
+)
+# Installing the package would give apt keys in a format that stops an old mmdebstrap.
+OLD_KEYRING = """the keyring here is too old for Debian 13.
+  Download the newest .deb file from
+    https://deb.debian.org/debian/pool/main/d/debian-archive-keyring/
+  and take the keyring from it:
+    dpkg -x debian-archive-keyring_*_all.deb keys
+    sudo cp keys/usr/share/keyrings/*-keyring.gpg /usr/share/keyrings/"""
+# What apt says then, with gpgv and with sqv. One unknown key of several is no error.
+UNKNOWN_KEY = re.compile(
+    r"(?s)(NO_PUBKEY|Missing key).*E: The repository .* not signed"
 )
 NO_NAMESPACE = (
     "mmdebstrap could not start. Without root, it needs user namespaces, your "
@@ -120,7 +131,7 @@ def _run_mmdebstrap(part: str, scratch: str) -> None:
         SUITE,
     ]
     problem, ahead = NO_NAMESPACE, dict(STEPS)
-    last: deque[str] = deque(maxlen=LINES_SHOWN)
+    said: list[str] = []
     with subprocess.Popen(
         command,
         stdin=subprocess.DEVNULL,
@@ -136,10 +147,13 @@ def _run_mmdebstrap(part: str, scratch: str) -> None:
                     step, problem = ahead.pop(sign)
                     say(f"step {len(STEPS) - len(ahead)} of {len(STEPS)}: {step}")
                 if not line.startswith("I: "):
-                    last.append(printable(line.strip()))
+                    said.append(printable(line.strip()))
         except BaseException:  # Only mmdebstrap can remove the files of its namespace.
             os.killpg(process.pid, signal.SIGTERM)
             process.communicate()
             raise
+    if process.returncode and UNKNOWN_KEY.search("\n".join(said)):
+        raise Refused(OLD_KEYRING)
     if process.returncode:
+        last = said[-LINES_SHOWN:]
         raise Refused("\n  ".join([problem + ". mmdebstrap said:", *last]))

@@ -24,7 +24,7 @@ from records.units import format_size
 USAGE = "leoronic_boot_image FILE [--ghost]"
 NEXT_STEPS = """Wrote {file} ({size}).
 Port: {port}. Discovery: {discovery}. Peers: {peers}.
-
+{nat}
 To copy it to a USB stick, which erases the stick:
   lsblk -d -o NAME,SIZE,TRAN,MODEL    # find the stick; its name replaces sdX
   sudo dd if={file} of=/dev/sdX bs=4M conv=nocreat,fsync
@@ -32,6 +32,11 @@ Connect a PC by Ethernet, and choose the stick in its boot menu (often F12).
 
 The image holds the cookie: whoever has it or the stick can run commands on
 every machine of the cluster. Treat a lost stick as a leaked cookie.
+"""
+# For an image that names only one comrade. No machine can tell that it is behind NAT.
+BEHIND_NAT = """\
+The PCs cannot reach a comrade behind NAT, as in WSL2 or a VM. If yours is, add
+a Linux machine of the LAN with `join`, and make the image again.
 """
 
 
@@ -131,6 +136,7 @@ def _explain(name: str, settings: Settings) -> int:
             port=settings.port,
             discovery="on" if settings.discovery else "off",
             peers=listed(list(settings.peers), 2) or "none",
+            nat=BEHIND_NAT if len(settings.peers) == 1 else "",
         )
     )
 

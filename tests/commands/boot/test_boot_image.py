@@ -23,6 +23,16 @@ echo 'I: extracting archives...'
 mkdir -p stick/EFI/BOOT
 echo kernel >stick/linux; echo debian >stick/system; printf 'grub%999s' >bios
 """
+# What mmdebstrap prints with a keyring that ends at Debian 11.
+UNKNOWN_KEY = """
+echo 'I: running apt-get update...'
+echo "W: GPG error: http://deb.debian.org/debian trixie InRelease: The following" \\
+    "signatures couldn't be verified because the public key is not available:" \\
+    NO_PUBKEY 6ED0E7B82643E131
+"""
+NOT_SIGNED = """
+echo "E: The repository 'http://deb.debian.org/debian trixie InRelease' is not signed."
+"""
 
 
 @pytest.fixture
@@ -69,6 +79,7 @@ def test_without_a_node_it_writes_a_private_image_and_builds_only_once(user):
     code, out, err = user.sh("umask 0; leoronic boot_image a.img", env=peers)
     assert code == 0 and b"installing it" in err
     assert b"dd if=a.img" in out and b"leaked cookie" in out
+    assert b"behind NAT" in out  # It knows only one comrade.
     assert max(map(len, out.splitlines())) <= 80
     (image,) = user.directory.iterdir()
     data = image.read_bytes()
@@ -80,7 +91,9 @@ def test_without_a_node_it_writes_a_private_image_and_builds_only_once(user):
     assert sorted(files) == program.list_files(str(CHECKOUT))
 
     image.chmod(0o644)
-    user.call("leoronic_boot_image", "a.img", "--ghost")
+    peers = {"LEORONIC_PEERS": "192.0.2.7 192.0.2.8"}
+    code, out, _ = user.ask("boot_image", "a.img", "--ghost", env=peers)
+    assert code == 0 and b"NAT" not in out
     assert settings(user)["OPTION"] == "--ghost" and not image.stat().st_mode & 0o077
     assert (user.top / "builds").read_text() == "built\n"
 
@@ -125,6 +138,17 @@ def test_without_a_network_it_says_so_and_leaves_nothing(user):
     code, _, err = user.ask("boot_image", "a.img", timeout=150)
     assert code == 1 and b"needs the internet" in err
     assert not leftovers(user)
+
+
+def test_it_says_where_to_get_a_keyring_only_if_that_is_the_obstacle(user):
+    replace(user, "mmdebstrap", UNKNOWN_KEY + NOT_SIGNED + "seq 9; exit 25")
+    code, _, err = user.ask("boot_image", "a.img")
+    assert code == 1 and b"/pool/main/d/debian-archive-keyring/\n" in err
+    assert b"dpkg -x debian-archive-keyring_" in err and b"internet" not in err
+    assert max(map(len, err.splitlines())) <= 80
+    replace(user, "mmdebstrap", UNKNOWN_KEY + "echo E: Failed to fetch; exit 25")
+    code, _, err = user.ask("boot_image", "a.img")
+    assert code == 1 and b"needs the internet" in err and b"keyring" not in err
 
 
 def test_a_failure_while_writing_keeps_the_earlier_image(user):
