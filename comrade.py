@@ -55,7 +55,7 @@ from node.log import open_log
 from node.loop import clock
 from node.patterns import Searcher
 from node.relay import Relay
-from node.running import resources
+from node.running import own_scope, resources
 from node.software import system
 from node.state.state_directory import mark_used
 from node.terminal import SPELLING, say, show
@@ -423,6 +423,7 @@ def detach(config: node_settings.Settings) -> int:
     This forks before any thread exists. The child keeps the user's stdout until it has
     printed its pid and the log's path.
     """
+    own_scope.leave_terminal()
     ready_in, ready_out = os.pipe()
     pid = os.fork()
     if pid:
