@@ -257,7 +257,7 @@ def test_where_python_is_missing_the_package_manager_is_offered(
     fake(bin_, "get", "ok", "")
     install = '#!/bin/sh\n[ "$1" = update ] || cp "${0%/*}/get" "${0%/*}/python3"\n'
     fake(bin_, "apt-get", text=install)
-    fake(bin_, "sudo", text='#!/bin/sh\nexec "$@"\n')
+    fake(bin_, "sudo", text='#!/bin/sh\n[ "$1" = -n ] || exec "$@"\n')
     for name in ("readlink", "cp", "sh"):
         (bin_ / name).symlink_to(shutil.which(name) or "/")
     line = b"apt-get update; apt-get install -y python3"
@@ -267,6 +267,10 @@ def test_where_python_is_missing_the_package_manager_is_offered(
         assert (code, out.startswith(bytes(bin_ / "python3"))) == (0, True)
         return
     assert (code, out) == (111, b"") and err.endswith(b"with: sudo sh -c '%s'\n" % line)
+    (bin_ / "sudo").rename(bin_ / "allowing")
+    fake(bin_, "sudo", text="#!/bin/sh\necho Sorry, you may not run sudo >&2; exit 1\n")
+    assert launch(program, PATH=str(bin_))[2].endswith(b"with: su -c '%s'\n" % line)
+    (bin_ / "allowing").replace(bin_ / "sudo")
     for answer, expected in ((b"n\n", 111), (b"\n", 0)):
         ours, theirs = pty.openpty()
         os.write(ours, answer)
