@@ -30,7 +30,8 @@ SSH_FAILED = 255
 ANSWER_S = 180.0  # enough to type a password, or for a busy machine's login scripts
 ALIVE_S = 5.0  # a script that is sent nothing else gets an empty line this often
 WORD_BYTES = 200  # csh limits the length of a word
-SPECIAL = re.compile(rb"[^ -~]|['!\\]")  # to some shell, even between single quotes
+# To some shell, even between single quotes. Windows's cmd.exe ignores those.
+SPECIAL = re.compile(rb"[^ -~]|['!\\|&<>]")
 LINE_BYTES_MAX = 8 << 20
 SAID_LINES_MAX, SAID_CHARACTERS_MAX = 8, 300  # for an error message
 # A shell or sftp server that runs in place of the script ends when it reads this, and a
