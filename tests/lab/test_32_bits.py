@@ -3,10 +3,12 @@
 import pytest
 
 from tests.support.bare_lan import BARE_I386, CALLER, Setup, bare_lan
-from tests.support.large_data import OVER_4_GIB
+from tests.support.large_data import MAKE_OVER_4_GIB
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3000)]
 NARROW = Setup(BARE_I386)
+FILES = """leoronic_run 'cp in out; echo end >>out; uname -m'
+echo end | cat in - | cmp - out; echo same"""
 STREAMS = """rm out
 leoronic_run 'cat; echo end' <in | cmp - <(echo end | cat in -)
 leoronic_map --pipepart in --block 3G 'tr -d "\\0"'"""
@@ -24,6 +26,6 @@ leoronic_map --pipepart in --block 3G 'tr -d "\\0"'"""
 def test_files_and_streams_of_over_4_gib_arrive_whole(caller, worker):
     with bare_lan(worker, first=caller, rate="") as lan:
         home = lan.first.folder("w")
-        assert lan.first.check(OVER_4_GIB, home, 1400) == "i686\nsame\n"
+        assert lan.first.check(MAKE_OVER_4_GIB + FILES, home, 1400) == "i686\nsame\n"
         marks = lan.first.check(STREAMS, home / "large", 1400).split()[1::2]
         assert marks == ["0", "2049", "4097", "4099"]

@@ -11,13 +11,12 @@ LIMIT_BYTES = 1 << 20
 SMALL_LIMIT = {"LEORONIC_COPY_LIMIT": str(LIMIT_BYTES)}
 FILE_BYTES = 400_000  # Three are large together.
 IN_PLACE = "are read in place; leave them alone until the job ends"
-# For 32-bit machines: a file with marks beyond 2 and 4 GiB goes there and comes back.
-OVER_4_GIB = """mkdir large; cd large; truncate -s 4100M in
+# For 32-bit machines: a file with marks beyond 2 and 4 GiB.
+MAKE_OVER_4_GIB = """mkdir large; cd large; truncate -s 4100M in
 for at in 0 2049 4097 4099; do
     echo mark $at | dd of=in bs=1M seek=$at conv=notrunc status=none
 done
-leoronic_run 'cp in out; echo end >>out; uname -m'
-echo end | cat in - | cmp - out; echo same"""
+"""
 
 
 def library(folder, names="abc", size=FILE_BYTES):

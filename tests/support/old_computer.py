@@ -192,8 +192,8 @@ class User:
     def __init__(self, laptop):
         self.laptop = laptop
 
-    def __call__(self, script, code=0, timeout=1500):
-        done, out, _ = self.laptop.sh("exec 2>&1; set -e; cd ~\n" + script, timeout)
+    def __call__(self, script, code=0):
+        done, out, _ = self.laptop.sh("exec 2>&1; set -e; cd ~\n" + script, 1500)
         print(f"$ {script}\n{out.decode()}", flush=True)
         assert done == code, out.decode()
         return out.decode()

@@ -5,7 +5,7 @@ import shlex
 import pytest
 
 from tests.support.helpers import CHECKOUT, until
-from tests.support.large_data import OVER_4_GIB
+from tests.support.large_data import MAKE_OVER_4_GIB
 from tests.support.old_computer import PHOTOS, Debian, User, old_computer, two_emulated
 
 ARM = Debian("bookworm", "arm64")
@@ -28,10 +28,22 @@ export PYTHONPATH=PROGRAM/python
 (cd ~/pool/here/w; python3 ../../cases.py CASES processes >../../local)
 (cd ~/pool/there/w; python3 ../../cases.py CASES >../../remote)
 diff ~/pool/local ~/pool/remote"""
+# The second answer is right only if the worker's monitor has seen the child's read.
+SMALL_POOL = """mkdir ~/pool; cd ~/pool; PYTHONPATH=PROGRAM/python python3 - <<'END'
+import leoronic, pathlib, subprocess
+with leoronic.Cluster("named") as pool:
+    for text in "12":
+        pathlib.Path(".k").write_text(text)
+        print(pool.submit(subprocess.getoutput, "cat $(printf '\\\\56k')").result())
+END"""
 # The original never ends, so only a copy on the laptop can.
 LATE = """echo >&2; [[ $LEORONIC_NODE != old2* ]] || sleep 3000
 t=$(mktemp -d); seq 3 | sort -r >$t/a; perl -e 'rename shift, "out"' $t/a; rm -r $t
 """
+# All of it would take an hour here. lab/test_32_bits.py sends it both ways.
+READ_PARTS = """leoronic_map --no-copy \\
+ 'stat -c %s in; dd if=in bs=1M skip={} count=1 status=none | head -1' -- 2049 4097"""
+PARTS = f"{4100 << 20}\nmark 2049\n{4100 << 20}\nmark 4097\n"
 HIDDEN = './$(printf "\\56say") 2 2>&- | cat >2'  # The file .say is not sent.
 
 
@@ -41,11 +53,14 @@ def await_reason(user, job, text):
     return user(why)
 
 
+def program_of(user):
+    return shlex.quote(str(user.laptop.program))
+
+
 def check_pool(user, cases):
-    program = shlex.quote(str(user.laptop.program))
     text = shlex.quote((CHECKOUT / "tests/support/pool_file_cases.py").read_text())
     assert not user.laptop.sh(f"mkdir ~/pool; echo {text} >~/pool/cases.py")[0]
-    user(POOL.replace("PROGRAM", program).replace("CASES", cases))
+    user(POOL.replace("PROGRAM", program_of(user)).replace("CASES", cases))
 
 
 class TestAmongArmMachines:
@@ -105,7 +120,8 @@ def test_beside_an_x86_laptop_it_takes_what_it_has_the_programs_for(architecture
         said = user("mkdir a; cd a; seq 2 >n; leoronic_run 'sort -r n; uname -m'")
         assert said.endswith(f"2\n1\n{architecture}\n")
         assert user(RENAMES).endswith(". ./b ./new ./new/e\n")
-        check_pool(user, "inside")
+        assert user(MAKE_OVER_4_GIB + READ_PARTS).endswith(PARTS)
+        assert user(SMALL_POOL.replace("PROGRAM", program_of(user))).endswith("1\n2\n")
 
         user("cd a; leoronic_add --name lacks 'figures n >m'")
         assert "to use old2, install figures there" in user("leoronic_why lacks")
@@ -120,11 +136,3 @@ def test_beside_an_x86_laptop_it_takes_what_it_has_the_programs_for(architecture
         user("leoronic_undrain; leoronic_wait")
         assert user("cat p/1 h/2") == "1\n2\n"
         user.leave(old2)
-
-
-@pytest.mark.timeout(5400)
-def test_a_32_bit_machine_takes_and_returns_a_file_of_over_4_gib():
-    with old_computer(OTHERS["i686"]) as (laptop, _):
-        user = User(laptop)
-        user("leoronic_join bob@old2; leoronic_drain")
-        assert user(OVER_4_GIB, timeout=5000).endswith("i686\nsame\n")
