@@ -10,7 +10,7 @@ NARROW = Setup(BARE_I386)
 FILES = """leoronic_run 'cp in out; echo end >>out; uname -m'
 echo end | cat in - | cmp - out; echo same"""
 STREAMS = """rm out
-leoronic_run 'cat; echo end' <in | cmp - <(echo end | cat in -)
+leoronic_run 'cat in; echo end' | cmp - <(echo end | cat in -)
 leoronic_map --pipepart in --block 3G 'tr -d "\\0"'"""
 
 

@@ -171,15 +171,13 @@ class OldComputer:
 
 
 class EmulatedLaptop(OldComputer):
-    """It has a copy of the program and of its tests."""
+    """It has a copy of the program."""
 
     name, user = "laptop", "ann"
     program = "/home/ann/leoronic"
 
     def _fill_home(self, home):
         copy_program(home / "leoronic")
-        copy_program(home / "leoronic/tests", CHECKOUT / "tests")
-        shutil.copy(str(CHECKOUT / ".pytest.ini"), str(home / "leoronic"))
 
     def sh(self, script, timeout=BOOT_S):
         """Run a script with the utilities, as a machine of bare_lan.py does."""

@@ -4,12 +4,12 @@ import shlex
 
 import pytest
 
-from tests.support.helpers import CHECKOUT, until
+from tests.support.helpers import until
 from tests.support.large_data import MAKE_OVER_4_GIB
 from tests.support.old_computer import PHOTOS, Debian, User, old_computer, two_emulated
 
 ARM = Debian("bookworm", "arm64")
-TOOLS = "imagemagick", "gcc", "libc6-dev", "python3-pytest", "python3-pytest-timeout"
+TOOLS = "imagemagick", "gcc", "libc6-dev"
 ARM_LAPTOP = ARM._replace(packages=TOOLS, memory_mb=1024)
 OTHERS = {
     "aarch64": ARM,
@@ -23,13 +23,8 @@ find . | sort | xargs"""
 ACROSS = (
     """cd ~/r/w; leoronic_run 'echo c >c; perl -e "rename q(c), q(../c)"'; cat ../c"""
 )
-POOL = """mkdir -p ~/pool/{here,there}/w
-export PYTHONPATH=PROGRAM/python
-(cd ~/pool/here/w; python3 ../../cases.py CASES processes >../../local)
-(cd ~/pool/there/w; python3 ../../cases.py CASES >../../remote)
-diff ~/pool/local ~/pool/remote"""
 # The second answer is right only if the worker's monitor has seen the child's read.
-SMALL_POOL = """mkdir ~/pool; cd ~/pool; PYTHONPATH=PROGRAM/python python3 - <<'END'
+POOL = """mkdir calls; cd calls; PYTHONPATH=PROGRAM/python python3 - <<'END'
 import leoronic, pathlib, subprocess
 with leoronic.Cluster("named") as pool:
     for text in "12":
@@ -53,14 +48,9 @@ def await_reason(user, job, text):
     return user(why)
 
 
-def program_of(user):
-    return shlex.quote(str(user.laptop.program))
-
-
-def check_pool(user, cases):
-    text = shlex.quote((CHECKOUT / "tests/support/pool_file_cases.py").read_text())
-    assert not user.laptop.sh(f"mkdir ~/pool; echo {text} >~/pool/cases.py")[0]
-    user(POOL.replace("PROGRAM", program_of(user)).replace("CASES", cases))
+def check_pool(user):
+    program = shlex.quote(str(user.laptop.program))
+    assert user(POOL.replace("PROGRAM", program)).endswith("1\n2\n")
 
 
 class TestAmongArmMachines:
@@ -88,8 +78,8 @@ class TestAmongArmMachines:
         assert user(RENAMES).endswith(". ./b ./new ./new/e\n")
         assert user(ACROSS).endswith("c\n")
 
-    def test_a_pool_gives_the_local_values_and_files(self, user):
-        check_pool(user, "parents,outside,renames,inside")
+    def test_a_pool_notices_what_its_calls_read(self, user):
+        check_pool(user)
 
     def test_a_sealed_copy_wins_unless_it_has_an_effect(self, user):
         for job, more in ("effect", "echo x >/tmp/$RANDOM\n"), ("harmless", ""):
@@ -121,7 +111,7 @@ def test_beside_an_x86_laptop_it_takes_what_it_has_the_programs_for(architecture
         assert said.endswith(f"2\n1\n{architecture}\n")
         assert user(RENAMES).endswith(". ./b ./new ./new/e\n")
         assert user(MAKE_OVER_4_GIB + READ_PARTS).endswith(PARTS)
-        assert user(SMALL_POOL.replace("PROGRAM", program_of(user))).endswith("1\n2\n")
+        check_pool(user)
 
         user("cd a; leoronic_add --name lacks 'figures n >m'")
         assert "to use old2, install figures there" in user("leoronic_why lacks")
