@@ -46,6 +46,7 @@ from node.config.homes import is_same_place, place_of
 from node.contents.content_store import DIGEST
 from node.errors import Misuse, Quit
 from node.futures import spawn
+from node.kernel import resources
 from node.links import beacons, discovery
 from node.links.address_book import AddressBook
 from node.links.keyring import Keyring
@@ -55,7 +56,7 @@ from node.log import open_log
 from node.loop import clock
 from node.patterns import Searcher
 from node.relay import Relay
-from node.running import own_scope, resources
+from node.running import own_scope
 from node.software import system
 from node.state.state_directory import mark_used
 from node.terminal import SPELLING, say, show

@@ -39,7 +39,7 @@ from node.config.homes import is_same_place, place_of
 from node.errors import Misuse
 from node.futures import spawn
 from node.links import beacons
-from node.links.ghost_links import Detours
+from node.links.ghost_links import DirectLinks
 from node.links.keyring import Keyring
 from node.links.peers import Peers
 from node.loop import clock
@@ -92,7 +92,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
         self.task_files.runs.expects_more = self._expects_more
         self.task_files.ghost_core = self.core
         serve_sweeps(self.loop, self.streams, self.store)
-        self.detours = Detours(
+        self.direct_links = DirectLinks(
             self.streams,
             net.PeerHello(self.core.me.writer, self.core.me.writer),
             self.keyring.codec,

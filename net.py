@@ -27,12 +27,21 @@ from typing import Callable, Iterable
 from node.loop import NO_NEWS, Loop
 from node.tls.cookie_keys import SessionKeys
 from node.version import PROTOCOL
-from node.wire import Closed, Codec, End, Fields, Frame, PeerHello, Why, encode
+from node.wire import (
+    Closed,
+    Codec,
+    Fields,
+    Frame,
+    LinkEnd,
+    LinkProblem,
+    PeerHello,
+    encode,
+)
 from records.compat import NamedTuple, Protocol
 
 # A link's owner needs no other import: the types in these signatures are included.
 __all__ = ["Handover", "Link", "LinkOwner", "Mismatch", "adopt", "dial", "flush"]
-__all__ += ["Codec", "End", "Fields", "Frame", "PeerHello", "Why"]
+__all__ += ["Codec", "LinkEnd", "Fields", "Frame", "PeerHello", "LinkProblem"]
 
 DEAD_S = 4.8  # a peer that sends no frame for this long is dead
 DIAL_S = 2.0  # to connect and prove the cookie; a lost SYN is sent again after 1 s
@@ -58,7 +67,10 @@ OPTIONS = (
     # segments are as small as QUIC's.
     (socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1200),
 )
-ENDS = {errno.ECONNREFUSED: End.REFUSED, errno.ECONNRESET: End.EOF}  # others: SILENT
+ENDS = {
+    errno.ECONNREFUSED: LinkEnd.REFUSED,
+    errno.ECONNRESET: LinkEnd.EOF,
+}  # others: SILENT
 
 _link_numbers = count(1)
 
@@ -121,7 +133,7 @@ class Link:
         self.node = self.writer = ""
         # Called between the proof and TLS, the only moment for a `handover`.
         self.on_proof: Callable[[Link, PeerHello], object] = lambda link, peer: None
-        self.ended: End | None = None
+        self.ended: LinkEnd | None = None
         self.bulk: deque[Frame] = deque()
         self._early: deque[Frame] = deque()
         self._loop, self._owner, self._sock = loop, owner, sock
@@ -153,25 +165,25 @@ class Link:
         return max(int.from_bytes(info[MIN_RTT], sys.byteorder, signed=True), 0) / 1e6
 
     @property
-    def why(self) -> Why:
+    def why(self) -> LinkProblem:
         """Why it ended, as a message for a user."""
-        problem, remedy = (self.ended or End.CLOSED).value
+        problem, remedy = (self.ended or LinkEnd.CLOSED).value
         theirs = self.codec.version
         older = "this" if theirs > PROTOCOL else "that"
-        return Why(problem.format(theirs, PROTOCOL), remedy.format(older))
+        return LinkProblem(problem.format(theirs, PROTOCOL), remedy.format(older))
 
     @property
     def mismatch(self) -> Mismatch | None:
         """How the other end differs, if that is why it ended."""
-        if self.ended not in (End.WRONG_VERSION, End.UNENCRYPTED):
-            return Mismatch.COOKIE if self.ended is End.WRONG_COOKIE else None
+        if self.ended not in (LinkEnd.WRONG_VERSION, LinkEnd.UNENCRYPTED):
+            return Mismatch.COOKIE if self.ended is LinkEnd.WRONG_COOKIE else None
         is_newer = self.codec.version > PROTOCOL
         return Mismatch.NEWER_PROTOCOL if is_newer else Mismatch.OLDER_PROTOCOL
 
     @property
     def how(self) -> str:
         """How it ended, in one word: stopping, eof, silent, refused, ..."""
-        return (self.ended or End.CLOSED).name.lower()
+        return (self.ended or LinkEnd.CLOSED).name.lower()
 
     # --- sending ----------------------------------------------------------------------
 
@@ -252,12 +264,12 @@ class Link:
         try:
             data = self._sock.recv(READ_BYTES if was_proved else self.codec.needs)
             if not data:
-                raise Closed(End.EOF)
+                raise Closed(LinkEnd.EOF)
             frames = self.codec.feed(data)
         except BlockingIOError:
             return NO_NEWS
         except OSError as error:
-            self.close(ENDS.get(error.errno or 0, End.SILENT))
+            self.close(ENDS.get(error.errno or 0, LinkEnd.SILENT))
         except Closed as closed:
             if not self.node:  # The other end learns why the handshake has failed.
                 self.flush()
@@ -288,7 +300,7 @@ class Link:
         for kind, fields in frames:
             if kind == "BYE":
                 is_stopping = fields.get("why") == "stopping"
-                self.close(End.STOPPING if is_stopping else End.CLOSED)
+                self.close(LinkEnd.STOPPING if is_stopping else LinkEnd.CLOSED)
             elif self.ended is None and not self._is_leaving:
                 self._owner.on_frame(self, kind, fields)
                 self._loop.end_step()
@@ -306,7 +318,7 @@ class Link:
         if self._close_if_silent not in self._loop.timers:
             self.close()
 
-    def close(self, end: End = End.SILENT) -> None:
+    def close(self, end: LinkEnd = LinkEnd.SILENT) -> None:
         """Close at once, and tell the owner. The first reason is kept."""
         if self.ended is None:
             self.detach().close()
@@ -315,7 +327,7 @@ class Link:
 
     def detach(self) -> socket.socket:
         """End the link without telling the owner, and return its open socket."""
-        self.ended = End.CLOSED
+        self.ended = LinkEnd.CLOSED
         self._loop.timers.pop(self._close_if_silent, None)
         self._loop.unwatch(self._sock.fileno())
         return self._sock

@@ -13,7 +13,8 @@ files. They use the parts in node/running/:
     supervisor   starts, stops, pauses and measures the task's processes
     output       captures what the task prints
 
-node/software/sentry.py adds the submitter's variables, and notices missing programs.
+node/software/missing_programs.py adds the submitter's variables, and notices missing
+programs.
 """
 
 from __future__ import annotations
@@ -27,21 +28,21 @@ from conditions import Condition
 from node.config.counted_resources import variables_for
 from node.config.node_settings import Settings
 from node.futures import Event, spawn
+from node.kernel import processes
+from node.kernel.resources import read_kernel_file
 from node.loop import Loop, clock
-from node.running import processes
 from node.running.disks import ANSWER_S, DiskWatch, Evictor, describe
 from node.running.environment import task_environ, which
 from node.running.execution import GRACE_S, LINGER_S, Execution
-from node.running.interfaces import UNBOUND, Prepared, Workspaces
+from node.running.interfaces import UNBOUND, PreparedRun, Workspaces
 from node.running.output_capture import PIPE_BYTES, OutputCapture, OutputStore
-from node.running.resources import read_kernel_file
-from node.running.slots import Inherited, Slot
+from node.running.slots import InheritedState, Slot
 from node.running.storage_guard import StorageGuard
 from node.running.supervisor import Supervisor
 from node.runs.judging import PARENT_LOST, Judge, lost_output
 from node.runs.local_runs import LocalRange, LocalRun, RunBatch
 from node.software import system
-from node.software.sentry import Sentry
+from node.software.missing_programs import MissingProgramDetector
 from records.compat import Protocol
 from records.ended import Ended
 from records.features import level_of
@@ -113,16 +114,20 @@ class Sandbox:
         self._environ = environ = task_environ(config.home, config.program)
         # Programs are looked up once, because a folder on the PATH may hang later.
         bash, ionice = which("bash", environ) or "/bin/bash", which("ionice", environ)
-        inherited = Inherited(environ, bash, ionice, config.nice, owner.user_umask)
+        inherited = InheritedState(environ, bash, ionice, config.nice, owner.user_umask)
         self.supervisor = Supervisor(loop, inherited)
-        self.sentry = Sentry(loop, environ, executor.offer, store.path, bash)
+        self.program_detector = MissingProgramDetector(
+            loop, environ, executor.offer, store.path, bash
+        )
         self.disks = DiskWatch(
             loop, config.directory, self._folder, store, self._on_trouble
         )
         self._guard: StorageGuard | None = None
         if config.diskless:
             self._guard = StorageGuard(loop, config.directory, lambda: bool(self.runs))
-        self._judge = Judge(loop, executor.killed, self.sentry, self.disks, self._guard)
+        self._judge = Judge(
+            loop, executor.killed, self.program_detector, self.disks, self._guard
+        )
         self._finder, self._writer = loop.thread(), loop.thread()
         os.makedirs(self._folder, 0o700, exist_ok=True)
         self._writer.do(partial(self._remove_outputs, os.listdir(self._folder)))
@@ -143,7 +148,7 @@ class Sandbox:
         self.disks.close(max(until - clock(), GATHER_S))
         self._writer.do(lambda: self._remove_outputs(os.listdir(self._folder)))
         self._workspaces.close(max(until - clock(), GATHER_S))
-        self.sentry.close(max(until - clock(), GATHER_S))
+        self.program_detector.close(max(until - clock(), GATHER_S))
         self._writer.close(max(until - clock(), GATHER_S))
 
     # --- conditions and room ----------------------------------------------------------
@@ -260,7 +265,7 @@ class Sandbox:
     def is_void(self, run_key: str) -> bool:
         """Return whether a run has lacked anything so far. KeyError: it has ended."""
         batch = self.runs[run_key]
-        self.sentry.drain(batch.watch)
+        self.program_detector.drain(batch.watch)
         if batch.execution is not None:
             batch.way.drain()
         return batch.watch.void is not None
@@ -336,7 +341,7 @@ class Sandbox:
         finally:
             del self.runs[batch.run.key]
             batch.run.capture.close()
-            self.sentry.release(batch.watch)
+            self.program_detector.release(batch.watch)
             if batch.execution is not None:
                 batch.way.drain()
             batch.watch.parent_pid = None  # Another batch may get the slot.
@@ -349,7 +354,7 @@ class Sandbox:
             batch.range.is_open = False
             self._executor.on_refused(batch.run.key, describe(refusal))
 
-    async def _prepare(self, batch: RunBatch, slots: list[Slot]) -> Prepared:
+    async def _prepare(self, batch: RunBatch, slots: list[Slot]) -> PreparedRun:
         """Put the inputs in place, and a slot that suits them into `slots`."""
         record = batch.run.record
         await self._check_conditions(record)
@@ -360,17 +365,21 @@ class Sandbox:
             await self.disks.make_room(disk_of_run(record, batch.run.key, node))
         task = await batch.way.prepare()
         binding = task.view.binding if task.view else UNBOUND
-        is_watched = await self.sentry.needs_lookout(batch.watch, record.needs, task)
+        is_watched = await self.program_detector.needs_sigill_detector(
+            batch.watch, record.needs, task
+        )
         if not slots[0].suits(binding, is_watched):
             slots.append(self.supervisor.reserve(binding, is_watched))
             self.supervisor.release(slots.pop(0))
         batch.watch.parent_pid = slots[0].pid
-        task = await self.sentry.equip(batch.watch, record.needs, task)
+        task = await self.program_detector.equip(batch.watch, record.needs, task)
         await slots[0].ready
         if is_watched:
             level = level_of(system.processor_features())
             if not await self.supervisor.watch(slots[0], level, batch.watch):
-                await self.sentry.do_without_lookout(batch.watch, task)
+                await self.program_detector.do_without_sigill_detector(
+                    batch.watch, task
+                )
         await self._check_room(record)
         return task
 
@@ -393,7 +402,7 @@ class Sandbox:
         if self._config.memory is None and latest.free_memory < record.needs.memory:
             raise ValueError("not enough free memory")
 
-    def _start(self, batch: RunBatch, task: Prepared, slot: Slot) -> Execution:
+    def _start(self, batch: RunBatch, task: PreparedRun, slot: Slot) -> Execution:
         run, needs, waiting = batch.run, batch.run.record.needs, batch.range.waiting
         variables = {
             "OMP_NUM_THREADS": str(needs.cores),
@@ -405,8 +414,8 @@ class Sandbox:
             "LEORONIC_STORAGE": str(needs.storage),
         }
         if batch.watch.void:  # It is void already, so only the formalities are needed.
-            task = Prepared("/", "false")
-        # With other programs than its caller's, each run is examined by the sentry.
+            task = PreparedRun("/", "false")
+        # With other programs than its caller's, each run is examined by the detector.
         count = 0 if batch.watch.setting.catalog else len(task.followers)
         followers = waiting[:count]  # none, if the range has been closed meanwhile
         task = task._replace(

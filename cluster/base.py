@@ -16,10 +16,10 @@ from __future__ import annotations
 from typing import Mapping
 
 from cluster.contents.inventory import Inventory
-from cluster.contents.stock import Stock
+from cluster.contents.local_contents import LocalContents
 from cluster.effects import Effect, Log, Persist, Rows, Send, Stopped
 from cluster.frames import Fields
-from cluster.replication.holdings import Reports
+from cluster.replication.holdings import HoldingReports
 from cluster.replication.persistence import Persistence
 from cluster.replication.replication import Replication
 from cluster.working.lookups import Lookups
@@ -44,13 +44,13 @@ class Node:
         self._effects: list[Effect] = []
         self.queue = Queue(self._on_change)
         self.inventory = Inventory()
-        self.stock = Stock(me.writer, self.inventory, self)
+        self.local_contents = LocalContents(me.writer, self.inventory, self)
         self.disk = Persistence(self.queue, self)
-        files = self.stock.files
+        files = self.local_contents.files
         self.replicas = Replication(self.queue, self.disk, files, self)
         self.executor = RunKeeper(self.queue, me, files, self.replicas.is_shared, self)
         self.lookups = Lookups(self.executor.offer, self)
-        self.reports = Reports(me.writer, self.inventory, self.replicas, self)
+        self.reports = HoldingReports(me.writer, self.inventory, self.replicas, self)
         self.pausing = Pausing(self.executor, self)
         self.refused = ""  # why a peer's record was last set aside, for the doctor
         self._bye_at: float | None = None

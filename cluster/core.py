@@ -7,11 +7,11 @@ Pure (D6); base.py explains how a role drives it.
     replicas    what each peer lacks                           replication.py
     disk        what the disk lacks                            persistence.py
     scheduler   which task goes where                          scheduler.py
-    dead ends   which tasks wait in vain                       deadends.py
+    dead ends   which tasks wait in vain                       unrunnable.py
     halted      which tasks a failure cancels                  halting.py
     races       which running tasks get a second copy          racing.py
     executor    what this process offers, and what it runs     worker.py
-    stock       the contents in this node's store              stock.py
+    stock       the contents in this node's store              local_contents.py
     inventory   which node has which large content             inventory.py
     placement   where large contents are copied                placement.py
     safety      when a request is acknowledged                 acknowledging.py
@@ -39,17 +39,17 @@ from cluster.contents.traces import Trace
 from cluster.contents.unbounded import UnboundedContents
 from cluster.effects import Abandon, Acked, OnAcked, Want
 from cluster.frames import Fields, Order, first_facts, parse_order
-from cluster.replication.acknowledging import Adding, Safety
+from cluster.replication.acknowledging import Acknowledger, AddProgress
 from cluster.replication.adding import Adder, IdConflict
 from cluster.replication.membership import Membership
-from cluster.replication.replication import Need
+from cluster.replication.replication import SendUrgency
 from cluster.scheduling.backlog import Matcher
-from cluster.scheduling.deadends import DeadEnds
 from cluster.scheduling.end_times import REVIEW_S
 from cluster.scheduling.halting import HaltedJobs
 from cluster.scheduling.placement import Placement
 from cluster.scheduling.racing import Races
 from cluster.scheduling.scheduler import Scheduler
+from cluster.scheduling.unrunnable import UnrunnableTasks
 from cluster.working.releasing import Releases
 from cluster.working.worker import Identity
 from records.digests import is_in_place
@@ -80,18 +80,18 @@ class Core(Node):
         self.chains, self.inputs = self.scheduler.chains, self.scheduler.inputs
         self.inputs.unneeded_listeners.append(self._on_unneeded)
         self.scheduler.traces.on_demand = self._on_trace_demand
-        self.safety = Safety(
+        self.safety = Acknowledger(
             queue, self.replicas, self.members, self.inputs, inventory, self
         )
         self.safety.lacks_room = lambda task: self.scheduler.room.lacks(task, self.now)
-        self.stock.sent_listeners.append(self.safety.on_sent)
+        self.local_contents.sent_listeners.append(self.safety.on_sent)
         self.deliveries = DueResults(queue, self.chains, self._local_node, self)
         self.readers = Readers(queue)
         self.unbounded = UnboundedContents()
         self.placement = Placement(self.scheduler, self._dispatch, self)
         self._clairvoyance = Clairvoyance(self, self.members, self.scheduler)
         self.ghosts = self._clairvoyance.ghosts
-        self._dead_ends = DeadEnds(self.scheduler, self.members, self)
+        self._dead_ends = UnrunnableTasks(self.scheduler, self.members, self)
         self._halted = HaltedJobs(queue)
         self.adder = Adder(queue, self.disk, me.writer, me.name, self)
         self._releases = Releases(self.pausing, self.scheduler, self)
@@ -312,7 +312,7 @@ class Core(Node):
         self._pass_on_outputs(record, old)
         if new in UNFINISHED and old not in UNFINISHED:
             for file in record.needs.files:
-                if file.digest not in self.stock.files and not is_large(file):
+                if file.digest not in self.local_contents.files and not is_large(file):
                     self.emit(Want(file.digest, file.size, source, True))
 
     def _pass_on_outputs(self, record: Record, old: State | None) -> None:
@@ -344,36 +344,38 @@ class Core(Node):
     def _on_trace_demand(self, trace: Trace, is_needed: bool) -> None:
         size, digest = trace.content
         is_caller = trace.caller == self.executor.offer["lasting_id"]
-        if not is_caller and digest not in self.stock.files:
+        if not is_caller and digest not in self.local_contents.files:
             want = Want(digest, size, trace.worker, True)
             self.emit(want if is_needed else Abandon(digest))
 
     def _on_unneeded(self, digest: str) -> None:
         self.executor.stop_awaiting(digest)
 
-    def _need_of(self, peer: str, record: Record) -> Need:
+    def _need_of(self, peer: str, record: Record) -> SendUrgency:
         """Return when a peer needs a change.
 
-        The leader and the task's workers wait for it. The witness is the one peer that
+        The leader and the task's workers wait for it. The recorder is the one peer that
         has to know of a run before it starts here (D2), and that keeps a second copy of
         its end. A clairvoyant stands for its ghosts.
         """
         members, links = self.members, self.members.links
         if peer == members.facts["ballot"].leader or peer not in links:
-            return Need.NOW
+            return SendUrgency.NOW
         workers = {
             members.facts_of(run.worker).get("at") or run.worker
             for run in record.runs.values()
         }
         if links[peer].writer in workers:
-            return Need.NOW
-        if self.me.writer in workers and peer == self._witness():
+            return SendUrgency.NOW
+        if self.me.writer in workers and peer == self._recorder():
             is_granted = any(run.phase is Phase.GRANTED for run in record.runs.values())
             is_urgent = is_granted or not self.executor.is_routine(record)
-            return Need.NOW if is_urgent else Need.SOON
-        return Need.LATER if self._is_bystander(peer, record) else Need.SOON
+            return SendUrgency.NOW if is_urgent else SendUrgency.SOON
+        return (
+            SendUrgency.LATER if self._is_bystander(peer, record) else SendUrgency.SOON
+        )
 
-    def _witness(self) -> str:
+    def _recorder(self) -> str:
         keepers = self.replicas.keepers()
         return min([box.peer for box in keepers] or self.members.links)
 
@@ -393,16 +395,16 @@ class Core(Node):
         wall: float,
         wait_for_files: bool = True,
         account: str = "",
-    ) -> Adding:
+    ) -> AddProgress:
         """Add tasks, all or none, and empty the list; `wall` is the time, for display.
 
         With `wait_for_files`, the acknowledgement waits while large inputs are moving
         to a second comrade. The returned object shows how far they are.
         """
-        adding = Adding()
+        adding = AddProgress()
         for file in {f for task in tasks if not task.origin for f in task.needs.files}:
             if not is_in_place(file.digest):  # That may be on a ghost's machine.
-                self.stock.on_stored(file.digest, file.size)
+                self.local_contents.on_stored(file.digest, file.size)
 
         def on_added(
             keys: list[str], are_all_new: bool, error: ValueError | None
@@ -481,7 +483,9 @@ class Core(Node):
         files = dict.fromkeys(
             [*record.needs.files, *self.inputs.bulky.get(record.key, ())]
         )
-        elsewhere = (file for file in files if file.digest not in self.stock.files)
+        elsewhere = (
+            file for file in files if file.digest not in self.local_contents.files
+        )
         return [file for file in elsewhere if not self.holders(file.digest)]
 
     def needed_contents(self) -> set[str]:
@@ -583,7 +587,7 @@ class Core(Node):
         """Obey an order of the leader, or pass it on towards its node."""
         way = self.way_to(order.to)
         if order.to == self.me.writer:
-            self.stock.obey(order)
+            self.local_contents.obey(order)
         elif way and order.hops:
             self.send(way, "FETCH", order._replace(hops=order.hops - 1)._asdict())
 

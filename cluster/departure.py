@@ -27,10 +27,10 @@ from itertools import islice
 from typing import TYPE_CHECKING, Iterable, Iterator, cast
 
 from cluster.scheduling.capacity import Worker
+from cluster.scheduling.early_tasks import TYPES_MAX, type_of
 from cluster.scheduling.eligibility import CONDITIONS, FIT, SOFTWARE, asks_of
-from cluster.scheduling.pairing import Board, Pairing
+from cluster.scheduling.pairing import Pairing, RuleContext
 from cluster.scheduling.scheduler import Scheduler
-from cluster.scheduling.scouts import TYPES_MAX, type_of
 from cluster.scheduling.way_choice import CALLER_IS_AWAY
 from records.compat import NamedTuple
 from records.record import (
@@ -51,7 +51,7 @@ DISK_STEP_BYTES = 64 << 20  # tasks whose inputs differ by less fit on the same 
 UNPACKED_MAX = 50  # finished tasks of a job that are examined in one look: a few ms
 
 
-class Leave(Enum):
+class PowerOffAnswer(Enum):
     """Whether a machine may be switched off, from the worst answer to the best."""
 
     ALONE = "there is no other machine"
@@ -63,31 +63,36 @@ class Leave(Enum):
 
 
 class _Decision(NamedTuple):
-    leave: Leave
+    leave: PowerOffAnswer
     why: str = ""  # the machine must stay on, in the user's words
 
 
-_YES = _Decision(Leave.YES)
-_NO_KEEPER = _Decision(Leave.NO, "no other machine can keep the queue")
-_NO_ROOM = _Decision(Leave.NO_ROOM, Leave.NO_ROOM.value)
-_ONLY_ONCE = _Decision(Leave.NO, "a task without a name or retries cannot be repeated")
-_ONLY_HERE = _Decision(Leave.NO, "no other machine can take some of the tasks")
-_RELAYS = _Decision(
-    Leave.NO, "a ghost that may run the tasks works through this machine"
+_YES = _Decision(PowerOffAnswer.YES)
+_NO_KEEPER = _Decision(PowerOffAnswer.NO, "no other machine can keep the queue")
+_NO_ROOM = _Decision(PowerOffAnswer.NO_ROOM, PowerOffAnswer.NO_ROOM.value)
+_ONLY_ONCE = _Decision(
+    PowerOffAnswer.NO, "a task without a name or retries cannot be repeated"
 )
-_UNTRACED = _Decision(Leave.NOT_YET, "the others still need your programs or files")
+_ONLY_HERE = _Decision(PowerOffAnswer.NO, "no other machine can take some of the tasks")
+_RELAYS = _Decision(
+    PowerOffAnswer.NO, "a ghost that may run the tasks works through this machine"
+)
+_UNTRACED = _Decision(
+    PowerOffAnswer.NOT_YET, "the others still need your programs or files"
+)
 _BLOCKED = _Decision(
-    Leave.NOT_YET, "some tasks wait for other tasks or for their files"
+    PowerOffAnswer.NOT_YET, "some tasks wait for other tasks or for their files"
 )
 _CHECKING = _Decision(
-    Leave.NOT_YET, "a failure on another machine is being checked here"
+    PowerOffAnswer.NOT_YET, "a failure on another machine is being checked here"
 )
 _UNSENT = _Decision(
-    Leave.NOT_YET, "tasks read files that were not sent. Next time, add --send PATH"
+    PowerOffAnswer.NOT_YET,
+    "tasks read files that were not sent. Next time, add --send PATH",
 )
 
 
-class _BoardWithout:
+class _ContextWithout:
     """The scheduler, as the rules would see it if only some workers remained."""
 
     def __init__(self, scheduler: Scheduler, staying: dict[str, Worker]) -> None:
@@ -153,7 +158,7 @@ class _Precedents:
         """Return whether tasks of some types are known to succeed in such a pairing."""
         way, trace = pairing.choice.way, NO_CONTENT
         if way is not Way.PLAIN:
-            trace = pairing.board.trace_of(pairing.record) or trace
+            trace = pairing.context.trace_of(pairing.record) or trace
         elif self._has_missed:
             return _UNSENT
         included = set()
@@ -167,7 +172,7 @@ class _Precedents:
         commonest = {each for each, _ in self.counts.most_common(TYPES_MAX)}
         untried = commonest & types - tried
         if tried and not untried:
-            return _Decision(Leave.MOSTLY) if types - tried else _YES
+            return _Decision(PowerOffAnswer.MOSTLY) if types - tried else _YES
         task = "task"
         if tried:
             extension = min(untried)
@@ -175,7 +180,7 @@ class _Precedents:
         why = f"no {task} has succeeded on {node or 'another machine'} yet"
         if way is not Way.PLAIN:
             why += " with only the files and programs that were copied"
-        return _Decision(Leave.NOT_YET, why)
+        return _Decision(PowerOffAnswer.NOT_YET, why)
 
 
 class Departure:
@@ -192,7 +197,7 @@ class Departure:
         self._copied: set[str] = set()
         self._precedents: dict[str, _Precedents] = {}  # by label
 
-    def decide(self, unfinished: Iterable[Record]) -> Leave:
+    def decide(self, unfinished: Iterable[Record]) -> PowerOffAnswer:
         """Return whether the machine may be switched off, as far as these tasks go."""
         leave, self.why = self._answer(unfinished)
         return leave
@@ -206,7 +211,7 @@ class Departure:
         self._look_around()
         self.relies_on_diskless = self._in_memory
         if not self._keepers:
-            return _NO_KEEPER if self._staying else _Decision(Leave.ALONE)
+            return _NO_KEEPER if self._staying else _Decision(PowerOffAnswer.ALONE)
         uncopied = ""
         jobs: set[str] = set()
         kinds: dict[object, tuple[Record, set[str]]] = {}  # each with its types
@@ -223,7 +228,7 @@ class Departure:
         answers = [self._could_run(*kind) for kind in kinds.values()]
         if uncopied:
             why = f"no other machine has a copy of {uncopied} yet"
-            answers.insert(0, _Decision(Leave.NOT_YET, why))
+            answers.insert(0, _Decision(PowerOffAnswer.NOT_YET, why))
         return _worst(answers)
 
     def _look_around(self) -> None:
@@ -278,11 +283,11 @@ class Departure:
 
     def _could_run(self, record: Record, types: set[str]) -> _Decision:
         scheduler, submitter = self._core.scheduler, record.needs.submitter
-        board = cast(Board, _BoardWithout(scheduler, self._staying))
-        loses_caller = submitter is not None and board.caller_of(record) is None
+        context = cast(RuleContext, _ContextWithout(scheduler, self._staying))
+        loses_caller = submitter is not None and context.caller_of(record) is None
         if submitter and loses_caller and not (submitter.may_repeat and record.label):
             return _ONLY_ONCE
-        fitting = self._fitting(board, record)
+        fitting = self._fitting(context, record)
         if not fitting:  # With a trace, they may fit as they do while the caller is on.
             return _UNTRACED if self._fitting(scheduler, record) else _ONLY_HERE
         self.relies_on_diskless |= all(p.worker.is_diskless for p in fitting)
@@ -296,19 +301,19 @@ class Departure:
             return _YES
         if any(pairing.worker.clairvoyant == self._writer for pairing in fitting):
             return _RELAYS
-        if fitting[0].standing.check is not Checking.NONE:
+        if fitting[0].restrictions.check is not Checking.NONE:
             return _CHECKING
         if any(_outgrows_trace(scheduler, pairing) for pairing in fitting):
             return _UNSENT
         return _worst(self._precedents[record.label].cover(p, types) for p in fitting)
 
-    def _fitting(self, board: Board, record: Record) -> list[Pairing]:
+    def _fitting(self, context: RuleContext, record: Record) -> list[Pairing]:
         """Return a task's pairings with the staying workers that could run it."""
         running = {record.runs[key].worker for key in record.living()}
         fitting = []
         for worker in self._staying.values():
             if worker.is_open and not worker.lease:
-                pairing = Pairing(board, worker, record, self._core.now)
+                pairing = Pairing(context, worker, record, self._core.now)
                 # A worker stops reporting the conditions of a task once that runs.
                 if pairing.passes(SOFTWARE if worker.writer in running else FIT):
                     fitting.append(pairing)
@@ -333,8 +338,10 @@ def _needs_caller(scheduler: Scheduler, record: Record) -> bool:
     if caller and Pairing(scheduler, caller, record, 0.0).passes([CONDITIONS]):
         rules.append(CONDITIONS)  # They may hold nowhere else.
     others = {w.writer: w for w in scheduler.workers.values() if w is not caller}
-    board = cast(Board, _BoardWithout(scheduler, others))
-    pairings = (Pairing(board, w, record, 0.0) for w in others.values() if not w.lease)
+    context = cast(RuleContext, _ContextWithout(scheduler, others))
+    pairings = (
+        Pairing(context, w, record, 0.0) for w in others.values() if not w.lease
+    )
     return not any(
         p.passes(rules) and not (_outgrows_trace(scheduler, p) or _loses_packages(p))
         for p in pairings
@@ -343,9 +350,9 @@ def _needs_caller(scheduler: Scheduler, record: Record) -> bool:
 
 def _loses_packages(pairing: Pairing) -> bool:
     """Without a trace, a pool's task tries the node's packages, and may well fail."""
-    is_pools = pairing.guest is not None and pairing.guest.is_pool
+    is_pools = pairing.remote_submitter is not None and pairing.remote_submitter.is_pool
     is_cut_off = is_pools and pairing.choice is CALLER_IS_AWAY
-    return is_cut_off and pairing.board.programs.used_by(pairing.record).has_callers
+    return is_cut_off and pairing.context.programs.used_by(pairing.record).has_callers
 
 
 def _outgrows_trace(scheduler: Scheduler, pairing: Pairing) -> bool:
@@ -354,7 +361,9 @@ def _outgrows_trace(scheduler: Scheduler, pairing: Pairing) -> bool:
 
 
 def _worst(answers: Iterable[_Decision]) -> _Decision:
-    return min(answers, key=lambda each: list(Leave).index(each.leave), default=_YES)
+    return min(
+        answers, key=lambda each: list(PowerOffAnswer).index(each.leave), default=_YES
+    )
 
 
 def _share_machine(one: Worker, other: Worker) -> bool:

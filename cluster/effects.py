@@ -71,8 +71,8 @@ class Kill(NamedTuple):
 class Want(NamedTuple):
     """Get a content from any node, trying `peer` first.
 
-    An input (`is_file`) is tried until it arrives: `stock.on_stored`. Anything else is
-    a small output of a run on another node, and needs no report.
+    An input (`is_file`) is tried until it arrives: `local_contents.on_stored`. Anything
+    else is a small output of a run on another node, and needs no report.
     """
 
     digest: str
@@ -85,8 +85,8 @@ class Want(NamedTuple):
 class Fetch(NamedTuple):
     """Copy a large content from one node, now and in one attempt.
 
-    The source may itself still be receiving it. The outcome goes to `stock.on_stored`
-    or `stock.on_fetch_failed`.
+    The source may itself still be receiving it. The outcome goes to
+    `local_contents.on_stored` or `local_contents.on_fetch_failed`.
     """
 
     digest: str

@@ -224,16 +224,16 @@ def parse_offer(value: object) -> Offer:
     )
 
 
-class Count(NamedTuple):
+class StartCount(NamedTuple):
     """How long a start time was still away when it was reported; see countdowns.py."""
 
     left_s: float
     is_exact: bool
 
 
-def _count(value: object) -> Count:
+def _count(value: object) -> StartCount:
     left_s, is_exact = sequence(value)
-    return Count(real(left_s), flag(is_exact))
+    return StartCount(real(left_s), flag(is_exact))
 
 
 class Facts(Offer):
@@ -249,7 +249,7 @@ class Facts(Offer):
     ballot: Ballot  # which it has promised to follow
     stopping: bool
     dead: Sequence[str]  # writers of processes that it knows to be dead
-    countdowns: Mapping[str, Count]  # by StartTime.name
+    countdowns: Mapping[str, StartCount]  # by StartTime.name
 
 
 def first_facts(offer: Offer, node_id: str, writer: str, starts: int) -> Facts:

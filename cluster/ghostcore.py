@@ -241,7 +241,7 @@ class GhostCore(Node):
         if kind == "NEWS":
             self._on_news(fields)
         elif kind == "FETCH":
-            self.stock.obey(parse_order(fields))
+            self.local_contents.obey(parse_order(fields))
         elif kind == "RELEASE":
             self.pausing.on_release(fields)
         else:

@@ -37,13 +37,13 @@ class KeySpan(NamedTuple):
     high: int
 
 
-class Subject(NamedTuple):
+class NoticeSubject(NamedTuple):
     """The tasks that a notification is about: those of a job, and the listed ones."""
 
     job: str  # a label; for tasks that have none, the key of the first
     spans: tuple[KeySpan, ...] = ()
 
-    def including(self, spans: Iterable[KeySpan]) -> Subject:
+    def including(self, spans: Iterable[KeySpan]) -> NoticeSubject:
         """Return it with further keys."""
         whole: list[KeySpan] = []
         for span in sorted([*self.spans, *spans]):
@@ -51,7 +51,7 @@ class Subject(NamedTuple):
                 whole[-1] = whole[-1]._replace(high=max(span.high, whole[-1].high))
             else:
                 whole.append(span)
-        return Subject(self.job, tuple(whole))
+        return NoticeSubject(self.job, tuple(whole))
 
     def listed(self) -> Iterator[tuple[str, str]]:
         """Yield each key with its adder."""
@@ -78,7 +78,7 @@ def spans_of(adder: str, keys: Iterable[str]) -> Iterator[KeySpan]:
         yield KeySpan(adder, writer, number, number)
 
 
-def end_of(core: Core, subject: Subject, is_blocked: Blocker) -> JobEnd | None:
+def end_of(core: Core, subject: NoticeSubject, is_blocked: Blocker) -> JobEnd | None:
     """Return how a job has ended, or None if this comrade cannot say that it has."""
     if core.adder.is_growing(subject.job) or core.is_waiting():
         return None
@@ -87,7 +87,9 @@ def end_of(core: Core, subject: Subject, is_blocked: Blocker) -> JobEnd | None:
     return outcome_of(core, subject, is_blocked)
 
 
-def outcome_of(core: Core, subject: Subject, is_blocked: Blocker) -> JobEnd | None:
+def outcome_of(
+    core: Core, subject: NoticeSubject, is_blocked: Blocker
+) -> JobEnd | None:
     """Like `end_of`, but disregard that more tasks or news may be about to arrive."""
     queue = core.queue
     # While a large job runs, this spares listing its keys.

@@ -32,8 +32,7 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
-from commands import old_shells, verbs
-from commands.inputs import service
+from commands import old_shells, remote_functions, verbs
 from commands.port import bookmark, usage
 from commands.port.call import Call, CallContext, Verb
 from commands.port.channel import Channel, Detach, UnsentAnswer, WholeParts
@@ -76,7 +75,7 @@ class Control(CallContext):
 
     def open(self, home: str) -> None:
         """Listen, and write the control file through which clients find this node."""
-        service.install(self.role)
+        remote_functions.install(self.role)
         listener = self._listener = socket.socket()
         listener.bind(("127.0.0.1", 0))
         listener.listen(LISTEN_BACKLOG)
@@ -325,7 +324,7 @@ async def _pass_on(connection: Connection, call: Call) -> None:
         try:
             data = await stream.read()
             if call.name == bookmark.VERB and not data and stream.error != UNREACHABLE:
-                raise bookmark.Released(" ".join([call.name, *call.args]))
+                raise bookmark.ReattachNeeded(" ".join([call.name, *call.args]))
             while data:
                 connection.outbox.put_encoded(parts.feed(data))
                 await call.wait_for_room()

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 
 from commands.port.call import Call
-from commands.port.caller import Level
+from commands.port.caller import ClientGeneration
 from commands.port.errors import UsageError
 from commands.port.wording import amount, quoted
 from node.errors import words
@@ -21,7 +21,7 @@ RENAMED = {"add_tasks_str": "add_tasks", "add_tasks_sweep": "add_sweep"}
 
 async def translate(call: Call) -> None:
     """Rewrite a call in place, if it comes from the first release's functions."""
-    if call.caller.level is not Level.FIRST_RELEASE:
+    if call.caller.level is not ClientGeneration.FIRST_RELEASE:
         return
     if call.name == "add_tasks" and len(call.args) == 1 and call.args != ["--help"]:
         call.args = [await _read_list(call, call.args[0])]

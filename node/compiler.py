@@ -17,8 +17,8 @@ from typing import Sequence
 
 import node
 from node import program
+from node.kernel import processes
 from node.loop import Loop
-from node.running import processes
 
 DELAY_S = 1.0  # A node that has just started is busy, and one on trial ends at once.
 REAP_S, EXIT_S = 0.5, 0.1

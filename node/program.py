@@ -11,7 +11,7 @@ from typing import Mapping
 FOLDER = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))
 INSTALLED_MARKER = "installed"  # this file exists in a copy that a package installed
 LAUNCHER = "leoronic"
-ON_PATH = "/commands/programs/on_path"  # leoronic_utilities adds it to the PATH
+ON_PATH = "/commands/setup/on_path"  # leoronic_utilities adds it to the PATH
 BYTES_MAX = 32 << 20  # of a version that is distributed; each node holds it in memory
 GZIP_LEVEL = 6  # The default of tarfile, 9, takes twice as long and saves under 1%.
 TOP_FILES = (

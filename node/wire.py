@@ -61,7 +61,7 @@ _to_json = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
 _from_json = json.JSONDecoder().decode
 
 
-class Why(NamedTuple):
+class LinkProblem(NamedTuple):
     """Why there is no link, and what a user can do about it."""
 
     problem: str
@@ -71,44 +71,46 @@ class Why(NamedTuple):
         return f"{self.problem}; {self.remedy}" if self.remedy else self.problem
 
 
-class End(Enum):
+class LinkEnd(Enum):
     """How a dial, a handshake or a link ended. The value explains it to a user."""
 
-    REFUSED = Why("it refuses connections: no Leoronic runs there")
-    SILENT = Why(
+    REFUSED = LinkProblem("it refuses connections: no Leoronic runs there")
+    SILENT = LinkProblem(
         "it doesn't answer: is it on, and Leoronic's port open in its firewall?"
     )
-    NOT_OURS = Why("what answers there is not Leoronic")
-    WRONG_VERSION = Why(
+    NOT_OURS = LinkProblem("what answers there is not Leoronic")
+    WRONG_VERSION = LinkProblem(
         "it speaks version {} of Leoronic's protocol, this node version {}",
         "update {} node: copy the newer folder to it and start it again",
     )
-    UNENCRYPTED = Why(
+    UNENCRYPTED = LinkProblem(
         "it speaks version {} of Leoronic's protocol, this node version {}; "
         "it runs Leoronic 1.2 or earlier, which does not encrypt",
         "update that node: copy the newer folder to it and start it again. "
         "Its Python needs the module ssl",
     )
-    WRONG_COOKIE = Why(
+    WRONG_COOKIE = LinkProblem(
         "it has another cookie", "copy one machine's cookie file to the others"
     )
-    NO_TLS = Why(
+    NO_TLS = LinkProblem(
         "it has the cookie, but encryption could not be agreed with it",
         "both nodes need a Python whose module ssl has OpenSSL 1.1.1 or newer",
     )
-    SELF = Why("it is this very process")
-    COPY = Why(
+    SELF = LinkProblem("it is this very process")
+    COPY = LinkProblem(
         "its state directory is a copy", "remove it there, and start that node again"
     )
-    STOPPING = Why("it is being stopped")
-    EOF = Why("it hung up")  # its process has ended, or is too busy for a stranger
-    CLOSED = Why("the link was closed")  # by a BYE, or from this end
+    STOPPING = LinkProblem("it is being stopped")
+    EOF = LinkProblem(
+        "it hung up"
+    )  # its process has ended, or is too busy for a stranger
+    CLOSED = LinkProblem("the link was closed")  # by a BYE, or from this end
 
 
 class Closed(Exception):
     """The received bytes end the link, for the given reason. They had no effect."""
 
-    def __init__(self, end: End) -> None:
+    def __init__(self, end: LinkEnd) -> None:
         super().__init__(end)
         self.end = end
 
@@ -137,7 +139,7 @@ def decode(payload: bytes) -> Fields:
     try:
         fields = {**_from_json(text.decode("ascii"))}
     except (RecursionError, TypeError, ValueError):
-        raise Closed(End.CLOSED) from None
+        raise Closed(LinkEnd.CLOSED) from None
     if has_body:
         fields["body"] = body
     return fields
@@ -208,13 +210,13 @@ class Codec:
     def _on_hello(self, hello: bytes) -> None:
         magic, self.version, _, node, writer, _ = HELLO.unpack(hello)
         if magic != MAGIC:
-            raise Closed(End.NOT_OURS)
+            raise Closed(LinkEnd.NOT_OURS)
         if not self.is_client:
             self.out = self._hello  # in any case, so that the client sees our version
         if self.version < FIRST_ENCRYPTED:
-            raise Closed(End.UNENCRYPTED)
+            raise Closed(LinkEnd.UNENCRYPTED)
         if self.version != PROTOCOL:
-            raise Closed(End.WRONG_VERSION)
+            raise Closed(LinkEnd.WRONG_VERSION)
         self._claimed = PeerHello(node.hex(), writer.hex())
         if self.is_client:
             self._transcript = self._hello + hello
@@ -233,7 +235,7 @@ class Codec:
         chosen = next((name for name in self._accepted if name in theirs), None)
         if chosen is None:
             self.out = bytes(FINGERPRINT_BYTES + PROOF_BYTES)  # The server learns why.
-            raise Closed(End.WRONG_COOKIE)
+            raise Closed(LinkEnd.WRONG_COOKIE)
         self._key = self._accepted[chosen]
         self.out = chosen + self._codes(b"proof")[0]
         self._expected, self._on_message = PROOF_BYTES, self._on_proof
@@ -242,20 +244,20 @@ class Codec:
         """As the server: check the client's proof against the one cookie it names."""
         chosen, proof = message[:FINGERPRINT_BYTES], message[FINGERPRINT_BYTES:]
         if chosen not in self._accepted:
-            raise Closed(End.WRONG_COOKIE)
+            raise Closed(LinkEnd.WRONG_COOKIE)
         self._key = self._accepted[chosen]
         self._on_proof(proof)
 
     def _on_proof(self, proof: bytes) -> None:
         ours, theirs = self._codes(b"proof")
         if not compare_digest(proof, theirs):
-            raise Closed(End.WRONG_COOKIE)
+            raise Closed(LinkEnd.WRONG_COOKIE)
         if not self.is_client:
             self.out = ours
         if self._claimed.writer == self._me.writer:
-            raise Closed(End.SELF)
+            raise Closed(LinkEnd.SELF)
         if self._claimed.node == self._me.node:
-            raise Closed(End.COPY)
+            raise Closed(LinkEnd.COPY)
         self.peer = self._claimed
         self.keys = SessionKeys(self._key.private_key, *self._codes(b"key"))
         if self.is_client:
@@ -275,9 +277,9 @@ class Codec:
         try:
             self.session.decrypt(data, self._received)
         except tls_session.NotAuthentic:
-            raise Closed(End.CLOSED) from None
+            raise Closed(LinkEnd.CLOSED) from None
         except tls_session.NotAgreed:
-            raise Closed(End.NO_TLS) from None
+            raise Closed(LinkEnd.NO_TLS) from None
         finally:
             self.out += self.session.take_flights()
         self.is_up = self.session.is_up
@@ -294,7 +296,7 @@ class Codec:
         while len(data) >= start + HEAD.size:
             size, number = HEAD.unpack_from(data, start)
             if size > FRAME_BYTES_MAX or number >= len(KINDS):
-                raise Closed(End.CLOSED)
+                raise Closed(LinkEnd.CLOSED)
             end = start + HEAD.size + size
             if len(data) < end:
                 break

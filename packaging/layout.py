@@ -34,9 +34,7 @@ def stage(prefix: Path) -> None:
         write(prefix / "bin" / script.name, script.read_bytes())
     completion = (SOURCE / "packaging/completion.bash").read_bytes()
     write(prefix / "share/bash-completion/completions/leoronic", completion)
-    man_page = subprocess.check_output(
-        [*node.command("commands.programs.help"), "--man"]
-    )
+    man_page = subprocess.check_output([*node.command("commands.manual.help"), "--man"])
     write(prefix / "share/man/man1/leoronic.1", man_page)
 
 

@@ -261,7 +261,7 @@ class Checking(IntEnum):
     AWAITED = 2  # it has failed too, and waits for the outcome of another task
 
 
-class Standing(NamedTuple):
+class Restrictions(NamedTuple):
     """What the runs of its job mean for a waiting task; see verdicts.py."""
 
     avoided: frozenset[str] = frozenset()  # blames
@@ -274,20 +274,20 @@ class Standing(NamedTuple):
     is_released: bool = False
 
 
-UNRESTRICTED = Standing()
+UNRESTRICTED = Restrictions()
 
 
 class Shape(NamedTuple):
     """What a waiting task asks of a worker. Tasks of one shape wait in one line."""
 
-    party: str  # see lines.py
+    party: str  # see waiting_groups.py
     learned_memory: int  # see peaks.py
     asks: tuple[object, ...]  # see eligibility.asks_of
     is_alone: bool
     is_foreign: bool  # it is in the share of another side of a partition
     is_bulky: bool  # it has large inputs, and runs only where they are
     demands: Submitter | None
-    standing: Standing
+    restrictions: Restrictions
 
 
 _TOLD_BY_A_RUN = State.DONE, State.RUNNING
@@ -336,10 +336,10 @@ class Record:
 
     def copy(self) -> Record:
         """Return an equal record. They share `runs`, which is only ever replaced."""
-        twin = Record.__new__(Record)
+        local_copy = Record.__new__(Record)
         for name in self.__slots__:
-            setattr(twin, name, getattr(self, name))
-        return twin
+            setattr(local_copy, name, getattr(self, name))
+        return local_copy
 
     @property
     def root(self) -> str:

@@ -31,7 +31,7 @@ from node.links.streams import Streams
 from node.loop import Loop
 from node.store import Store
 from node.transfer.fetching import Transfers
-from node.view.kept_versions import KeptVersions
+from node.view.caller.kept_versions import KeptVersions
 from records.compat import Protocol
 from records.ended import CauseKind, classify
 from records.record import Content, Record

@@ -9,9 +9,9 @@ from typing import Mapping
 import net
 from cluster.base import Node
 from cluster.frames import Processor
+from node.kernel import resources
 from node.links.streams import Streams
 from node.loop import Loop, clock
-from node.running import resources
 from node.runs.local_runs import RunBatch
 from node.software import system
 from sandbox import Sandbox

@@ -10,8 +10,8 @@ import gc
 import time
 from typing import Callable
 
+from node.kernel import heap
 from node.loop import Loop
-from node.running import heap
 from records.record import State
 from taskqueue import Queue
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, cast
 
-from cluster.job_ends import JobEnd, KeySpan, Subject, end_of
+from cluster.job_ends import JobEnd, KeySpan, NoticeSubject, end_of
 from commands.following.reasons import hopeless
 from commands.port.call import CallContext
 from node.futures import from_callback
@@ -27,9 +27,9 @@ REST_FACTOR = (
 
 
 async def answer(control: CallContext, stream: Stream, watched: list[str]) -> None:
-    """Read a Subject, and reply with its JobEnd or with null."""
+    """Read a NoticeSubject, and reply with its JobEnd or with null."""
     job, spans = json.loads(await stream.read_all())
-    subject = Subject(job, tuple(KeySpan(*span) for span in spans))
+    subject = NoticeSubject(job, tuple(KeySpan(*span) for span in spans))
     end, core = None, cast("Core", control.role.core)
     watched.append(job)
     try:
@@ -44,7 +44,7 @@ async def answer(control: CallContext, stream: Stream, watched: list[str]) -> No
 
 
 async def _watch(
-    control: CallContext, subject: Subject, watched: list[str]
+    control: CallContext, subject: NoticeSubject, watched: list[str]
 ) -> JobEnd | None:
     loop, core = control.role.loop, cast("Core", control.role.core)
     deadline = core.now + WATCH_S

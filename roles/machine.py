@@ -26,13 +26,13 @@ from node.compiler import Compiler
 from node.config import node_settings
 from node.futures import spawn
 from node.kept_sources import keep_sources
+from node.kernel import resources
 from node.links import beacons
 from node.links.keyring import Keyring
 from node.links.services import Service
 from node.links.streams import Streams
 from node.log import LogFile
 from node.loop import CLOSE_S, STOP_S, Loop, clock
-from node.running import resources
 from node.software import system
 from node.store import Store
 from node.terminal import say
@@ -44,8 +44,8 @@ from records.ended import Ended
 from roles.gauges import Gauges, measure_processor
 from roles.idle_memory import IdleMemory
 from roles.kept_copies import KeptCopies
-from roles.machine_sharing import Sharing
-from roles.node_files import TaskFiles
+from roles.machine_sharing import MachineSharing
+from roles.node_files import NodeFiles
 from roles.node_requests import Requests
 from roles.notice_services import NoticeServices
 from roles.output_readers import serve_pieces
@@ -111,7 +111,7 @@ class Machine(Generic[CoreT]):
         loop.on_busy = self._on_busy
         self.streams = Streams(core.me.node_id, loop, links, self)
         self.files = Transfers(loop, self.streams, self.store, self, core)
-        self.task_files = TaskFiles(self, core.me.node_id, core.executor.offer)
+        self.task_files = NodeFiles(self, core.me.node_id, core.executor.offer)
         self.sandbox = sandbox.Sandbox(
             loop, config, core.executor, self.store.contents, self.task_files.runs, self
         )
@@ -120,7 +120,7 @@ class Machine(Generic[CoreT]):
         self._memory = IdleMemory(loop, core.queue, self.task_files.drop_caches)
         self._copies = KeptCopies(loop, self.streams, self.store, core)
         serve_pieces(self.streams, self.store)
-        self.sharing = Sharing(loop, config, core, self.sandbox, self.tell)
+        self.sharing = MachineSharing(loop, config, core, self.sandbox, self.tell)
         self.streams.handlers[Service.PAUSE] = self.sharing.on_pause
         self.streams.handlers.update(Requests(self).handlers())
         self.streams.handlers[Service.COOKIE] = self.keyring.status
@@ -239,7 +239,7 @@ class Machine(Generic[CoreT]):
             spawn(self.sandbox.check(effect.conditions))
 
     async def _look_up(self, effect: effects.LookUp) -> None:
-        answers = await self.sandbox.sentry.look_up(effect.requirements)
+        answers = await self.sandbox.program_detector.look_up(effect.requirements)
         self.core.lookups.on_looked_up(answers)
 
     def _move_files(

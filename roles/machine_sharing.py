@@ -15,9 +15,9 @@ from cluster.working.wakefulness import Wakefulness
 from net import Fields
 from node.config.node_settings import Settings
 from node.futures import spawn
+from node.kernel import battery
 from node.links.streams import Stream
 from node.loop import Loop
-from node.running import battery
 from sandbox import Sandbox
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 BUSY_S, IDLE_S = 2.0, 10.0  # between two readings, with and without tasks
 
 
-class Sharing:
+class MachineSharing:
     """Feeds the core with readings, and freezes the tasks while it says so."""
 
     def __init__(

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Sequence
 from node import remembered
 from node.config.cookie import cookie_places
 from node.contents.protected import Protected
-from node.delivery.working_directory import Folder
+from node.delivery.working_directory import WorkingDirectory
 from node.futures import spawn
 from node.links.services import Service
 from node.links.streams import Stream
-from node.running.interfaces import Granted, RunWay, Witness
+from node.running.interfaces import GrantedRun, LackRecorder, RunWay
 from node.runs.shared_way import SharedWay
-from node.view.view_servers import ViewServers
+from node.view.worker.view_servers import ViewServers
 from node.workspace.run_files import RunFiles
 from records.record import Content, Record, State
 from records.submitter import DIRECTORY_NAME
@@ -26,12 +26,12 @@ if TYPE_CHECKING:
     from cluster.ghostcore import GhostCore
     from node.delivery.delivery import DeliveryOutcome
     from node.view.directory_index import ParentTask
-    from node.view.view_keeper import ViewKeeper
-    from node.workspace.workspace_slots import WorkspaceSlots
+    from node.view.worker.view_keeper import ViewKeeper
+    from node.workspace.reusable_workspaces import ReusableWorkspaces
     from roles.deliveries import FilesHost, ResultDeliveries
 
 
-class TaskFiles:
+class NodeFiles:
     """One node's working directory, runs' files and deliveries."""
 
     _core: Core  # only a comrade has one, and only a comrade starts deliveries
@@ -42,8 +42,8 @@ class TaskFiles:
         config, loop, streams = owner.config, owner.loop, owner.streams
         self._owner, self._node_id = owner, node_id
         self._protected = Protected(config.program, config.home, cookie_places(config))
-        self.folder = Folder(loop, streams, config.directory, self._protected)
-        self._slots: WorkspaceSlots | None = None
+        self.folder = WorkingDirectory(loop, streams, config.directory, self._protected)
+        self._slots: ReusableWorkspaces | None = None
         self._has_queue = False
         notes, contents = os.path.join(config.home, "runs"), owner.store.contents
         self.runs = RunFiles(loop, config.directory, notes, contents, self._open_way)
@@ -73,10 +73,10 @@ class TaskFiles:
 
     # --- workspaces -------------------------------------------------------------------
 
-    def _workspaces(self) -> WorkspaceSlots:
+    def _workspaces(self) -> ReusableWorkspaces:
         if self._slots is None:
             from node.workspace.earlier_results import ChainQueue, EarlierResults
-            from node.workspace.workspace_slots import WorkspaceSlots
+            from node.workspace.reusable_workspaces import ReusableWorkspaces
             from roles.result_locations import ResultLocator
 
             queue = None
@@ -86,33 +86,33 @@ class TaskFiles:
                     locator.locate, locator.is_behind, self._core.on_result_lost
                 )
             chains = EarlierResults(self._owner.streams, self._owner.files, queue)
-            self._slots = WorkspaceSlots(self.runs, chains)
+            self._slots = ReusableWorkspaces(self.runs, chains)
         return self._slots
 
-    def _open_way(self, runs: Sequence[Granted], witness: Witness) -> RunWay:
-        way, record = self._way_for(runs, witness), runs[0].record
+    def _open_way(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
+        way, record = self._way_for(runs, recorder), runs[0].record
         piece = record.needs.piece
         if piece is None:
             return way
         from node.runs.piped_input import PipedInput
 
-        return PipedInput(way, self.runs, record, piece, witness)
+        return PipedInput(way, self.runs, record, piece, recorder)
 
-    def _way_for(self, runs: Sequence[Granted], witness: Witness) -> RunWay:
+    def _way_for(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
         key, record = runs[0]
         if not record.needs.has_workspace:
             return SharedWay(self.runs, runs[0])
         if record.needs.file(DIRECTORY_NAME) is None:
             from node.runs.plain_way import PlainWay
 
-            return PlainWay(self._workspaces(), runs[0], witness)
+            return PlainWay(self._workspaces(), runs[0], recorder)
         if way_of(record.runs[key].detail) is Way.PLAIN:
             from node.runs.dummy_way import DummyWay
 
-            return DummyWay(self._workspaces(), self.views(), runs[0], witness)
+            return DummyWay(self._workspaces(), self.views(), runs[0], recorder)
         from node.runs.view_way import ViewWay
 
-        return ViewWay(self.views(), runs, witness)
+        return ViewWay(self.views(), runs, recorder)
 
     # --- views ------------------------------------------------------------------------
 
@@ -137,11 +137,11 @@ class TaskFiles:
         """Return this node's views."""
         if self._views is not None:
             return self._views
-        from node.view.file_source import SourceSite
-        from node.view.kept_versions import FetchNotes, KeptVersions
-        from node.view.view_keeper import ViewKeeper
-        from node.view.view_parts import ViewParts
-        from roles.job_outlooks import ComradeOutlook, GhostOutlook
+        from node.view.caller.file_source import SourceSite
+        from node.view.caller.kept_versions import FetchNotes, KeptVersions
+        from node.view.worker.view_keeper import ViewKeeper
+        from node.view.worker.view_parts import ViewParts
+        from roles.job_answers import ComradeJobAnswers, GhostJobAnswers
 
         if self._views is None:
             owner, config = self._owner, self._owner.config
@@ -156,13 +156,13 @@ class TaskFiles:
             )
             slots = self._workspaces()
             parts = config, owner.loop, owner.streams, owner.files, slots, site
-            outlook = (
-                ComradeOutlook(owner.loop, self._core)
+            queries = (
+                ComradeJobAnswers(owner.loop, self._core)
                 if self._has_queue
-                else GhostOutlook(owner.loop, self.ghost_core)
+                else GhostJobAnswers(owner.loop, self.ghost_core)
             )
             self._views = ViewKeeper(
-                ViewParts(*parts, self._offer["lasting_id"], self._servers, outlook)
+                ViewParts(*parts, self._offer["lasting_id"], self._servers, queries)
             )
         return self._views
 
@@ -174,11 +174,11 @@ class TaskFiles:
         await self.views().service.serve_chunks(stream, names)
 
     def _shelve(self, contents: Sequence[Content], are_traces: bool) -> None:
-        from node.contents.shelf import PACK, TRACE, Shelf
+        from node.contents.cached_packs import PACK, TRACE, CachedPacks
 
         owner, digests = self._owner, [content.digest for content in contents]
-        shelf = Shelf(owner.config.home, owner.store.contents)
-        owner.loop.in_thread(shelf.note, TRACE if are_traces else PACK, digests)
+        cached_packs = CachedPacks(owner.config.home, owner.store.contents)
+        owner.loop.in_thread(cached_packs.note, TRACE if are_traces else PACK, digests)
 
     def _shed_cache(self, free_bytes: int) -> None:
         from node.view.chunk_cache import ChunkCache

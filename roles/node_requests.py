@@ -5,9 +5,9 @@ from __future__ import annotations
 from commands.machines.config import settings_report
 from net import Fields
 from node.futures import NEVER
+from node.kernel import load
 from node.links.services import Service, ServiceName
 from node.links.streams import Handler, Stream
-from node.running import load
 from node.transfer.serving import piece_of
 from records.compat import Protocol
 from roles import updating
@@ -74,7 +74,7 @@ class Requests:
 
     async def _look_up(self, stream: Stream, requirements: list[str]) -> Fields:
         """Say which requirements this machine meets, for tasks that are being added."""
-        answers = await self._owner.sandbox.sentry.look_up(requirements)
+        answers = await self._owner.sandbox.program_detector.look_up(requirements)
         self._owner.core.lookups.learn(answers)
         return dict(answers)
 

@@ -13,7 +13,7 @@ from contextlib import closing, suppress
 from itertools import cycle
 from typing import Callable
 
-from cluster.job_ends import JobEnd, KeySpan, Subject
+from cluster.job_ends import JobEnd, KeySpan, NoticeSubject
 from commands.port.role import Role
 from net import Fields
 from node import disk
@@ -38,7 +38,7 @@ class Notice:
         self.name = name  # of its file
         self.shown: str = fields["shown"]  # the job's name, or the task's id
         job, spans = fields["subject"]
-        self.subject = Subject(job, tuple(KeySpan(*span) for span in spans))
+        self.subject = NoticeSubject(job, tuple(KeySpan(*span) for span in spans))
         self.line = ShellLine(*fields["line"])
         self.asking: Activity | None = None  # until the job has ended
         self.pid, self.started_at = 0, 0.0
@@ -147,7 +147,7 @@ class Notices:
         notice.is_over, notice.line = True, notice.line._replace(variables={})
         self._changed.set()
 
-    async def _await_end(self, subject: Subject) -> JobEnd:
+    async def _await_end(self, subject: NoticeSubject) -> JobEnd:
         role, judges = self._role, cycle(subject.judges)
         while True:
             stream = role.streams.open(next(judges), Service.JOB_END, ANSWER_S)

@@ -78,7 +78,7 @@ class Pilot(Ghost):
         self._fetching: set[str] = set()  # digests, through the shared cache
         super().__init__(config, FORWARDER)
         # It opens no port on a foreign machine.
-        del self.streams.handlers[Service.DETOUR]
+        del self.streams.handlers[Service.DIRECT_LINK]
         self.task_files.runs.is_borrowed = True
         self._shared = SharedInputs(directory, self.store.contents)
 
@@ -185,7 +185,7 @@ class Pilot(Ghost):
                     if await self.files.find(digest, size, node):
                         await in_thread(shared.save, digest, size)
                         return
-            self.core.stock.on_fetch_failed(digest)
+            self.core.local_contents.on_fetch_failed(digest)
         finally:
             self._fetching.remove(digest)
 

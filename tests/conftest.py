@@ -12,11 +12,11 @@ import sys
 
 import pytest
 
-pytest.register_assert_rewrite("tests.support.as_local")
+pytest.register_assert_rewrite("tests.support.samples.as_local")
 pytest_plugins = (
     "tests.runner.processor_time",
     "tests.runner.selection",
-    "tests.support.every_way",
+    "tests.support.clusters.every_way",
 )
 
 # What tests/run tells the tests; everything else is the user's own.

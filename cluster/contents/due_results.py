@@ -36,7 +36,7 @@ class Delivery(Enum):
     UNREACHABLE = "unreachable"  # its home does not answer; it is tried again
 
 
-class Hold:
+class DeliveryHold:
     """A job that is still being added, by its name."""
 
     def __init__(self, home: str, job: str) -> None:
@@ -61,7 +61,7 @@ class DueResults:
         self._local_node, self._owner = local_node, owner
         self.away: dict[str, Home] = {}  # all such tasks, even if delivery has failed
         self._due: dict[Home, dict[str, Parents]] = {}  # those still to be delivered
-        self._held: dict[Hold, dict[str, Parents]] = {}  # those that must wait
+        self._held: dict[DeliveryHold, dict[str, Parents]] = {}  # those that must wait
         self._under_way: dict[str, tuple[Home, float]] = {}  # with their weights
         self._retry_at: dict[Home, float] = {}
         self._changed: dict[Home, None] = {}  # homes for the next `flush`
@@ -94,13 +94,13 @@ class DueResults:
             del self._due[home]
         self._changed[home] = None
 
-    def hold(self, home: str, job: str) -> Hold:
+    def hold(self, home: str, job: str) -> DeliveryHold:
         """Deliver no further result of a job until `release`."""
-        hold = Hold(home, job)
+        hold = DeliveryHold(home, job)
         self._held[hold] = {}
         return hold
 
-    def release(self, hold: Hold) -> None:
+    def release(self, hold: DeliveryHold) -> None:
         """Deliver the results that were held."""
         for record in filter(None, map(self._queue.records.get, self._held.pop(hold))):
             self.on_change(record, is_gone=False)

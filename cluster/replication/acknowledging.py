@@ -42,7 +42,7 @@ NO_ROOM_FOR_FILES = (
 )
 
 
-class Adding:
+class AddProgress:
     """The progress of an add's large inputs towards a second comrade."""
 
     def __init__(self) -> None:
@@ -95,7 +95,7 @@ class Unconfirmed:
         self._ask_at = self._owner.now + self._ask_pause
 
 
-class Safety:
+class Acknowledger:
     """One comrade's answers to the requests of its users."""
 
     def __init__(
@@ -109,7 +109,9 @@ class Safety:
     ) -> None:
         self._queue, self._replicas, self._members = queue, replicas, members
         self._inputs, self._inventory, self._owner = inputs, inventory, owner
-        self._waiting: dict[Adding, Acked] = {}  # with the answer that each will get
+        self._waiting: dict[
+            AddProgress, Acked
+        ] = {}  # with the answer that each will get
         # Whether no other comrades can take the inputs of a task's job.
         self.lacks_room: Callable[[Record], bool] = lambda task: False
         self._not_on_disk = Unconfirmed(replicas, owner, in_memory=False)
@@ -120,7 +122,11 @@ class Safety:
     # --- acknowledging ----------------------------------------------------------------
 
     def secure_added(
-        self, ticket: OnAcked, keys: list[str], is_saved: bool, adding: Adding | None
+        self,
+        ticket: OnAcked,
+        keys: list[str],
+        is_saved: bool,
+        adding: AddProgress | None,
     ) -> None:
         """Acknowledge new tasks once they are safe.
 
@@ -175,7 +181,7 @@ class Safety:
     # --- waiting for large inputs -----------------------------------------------------
 
     def _wait_for_copies(
-        self, adding: Adding, sizes: dict[str, int], answer: Acked
+        self, adding: AddProgress, sizes: dict[str, int], answer: Acked
     ) -> None:
         adding.remaining = {
             digest: size
@@ -235,7 +241,7 @@ class Safety:
     def _has_diskless_peer(self) -> bool:
         return any(map(self._members.is_diskless, self._members.links))
 
-    def _is_going_to_ghost(self, adding: Adding) -> bool:
+    def _is_going_to_ghost(self, adding: AddProgress) -> bool:
         # The relay may be sending it, and this process does not see those bytes.
         members = self._members
         return any(

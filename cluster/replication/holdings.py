@@ -18,7 +18,7 @@ from cluster.replication.replication import Replication
 FRAME_HOLDINGS = 300  # about 30 KB, and four times as much with bases
 
 
-class Reports:
+class HoldingReports:
     """The holdings that each peer still has to be sent."""
 
     def __init__(

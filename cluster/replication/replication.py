@@ -4,9 +4,9 @@ Pure (D6). This module knows records and peers, but not who should run what.
 
 Each peer has an Outbox of the tasks that it lacks, those with live runs first. At most
 WINDOW frames are unanswered. A peer that does not wait for a change gets it together
-with others (`Need`), since a frame costs it more than a record does. A *mark* asks
-whether the peer has everything before it on disk; a link keeps its order, so one answer
-covers all of that.
+with others (`SendUrgency`), since a frame costs it more than a record does. A *mark*
+asks whether the peer has everything before it on disk; a link keeps its order, so one
+answer covers all of that.
 
 Where copies may differ (on a new link, or when heartbeats show another root hash), each
 side sends its 256 branch hashes, receives the leaves of those that differ (Merkle,
@@ -57,7 +57,7 @@ PATIENCE_S = 1.9  # for another comrade's disk: 2 s including a turn
 OnKept = Callable[[str, bool], None]
 
 
-class Need(Enum):
+class SendUrgency(Enum):
     """When a peer needs a change."""
 
     NOW = auto()
@@ -65,7 +65,7 @@ class Need(Enum):
     LATER = auto()
 
 
-class Keeping:
+class PendingAck:
     """Tasks that are acknowledged once they are stored as D10 requires."""
 
     def __init__(
@@ -96,13 +96,15 @@ class Replication:
         self._files = files  # the digests in this node's store
         # A comrade replaces these four with what its membership knows.
         self.hears: Callable[[str, str], bool] = lambda peer, source: False
-        self.need_of: Callable[[str, Record], Need] = lambda peer, record: Need.NOW
+        self.need_of: Callable[[str, Record], SendUrgency] = lambda peer, record: (
+            SendUrgency.NOW
+        )
         self.is_diskless: Callable[[str], bool] = lambda peer: False
         self.stores_in_memory = False  # this node itself
         self.boxes: dict[str, Outbox] = {}  # by peer
         self.comrades: list[Outbox] = []  # the boxes that are not ghosts'
         self.living: dict[str, float] = {}  # tasks with live runs -> since when
-        self.keeping: list[Keeping] = []
+        self.keeping: list[PendingAck] = []
         self.source = ""  # the peer whose records are being merged
         self._marks = 0
         self._alone_since = -1.0
@@ -155,9 +157,9 @@ class Replication:
         for box in self.comrades if small else ():
             box.put_ahead(key, small)
 
-    def _send_by(self, box: Outbox, need: Need) -> None:
-        pause_s = LATER_S if need is Need.LATER and box.was_equal else SOON_S
-        due = 0.0 if need is Need.NOW else self._owner.now + pause_s
+    def _send_by(self, box: Outbox, need: SendUrgency) -> None:
+        pause_s = LATER_S if need is SendUrgency.LATER and box.was_equal else SOON_S
+        due = 0.0 if need is SendUrgency.NOW else self._owner.now + pause_s
         box.quiet_until = min(box.quiet_until, due) if box.first or box.rest else due
 
     def hurry(self, peer: str) -> None:
@@ -184,7 +186,7 @@ class Replication:
             box.rest[COMPARE] = None
 
     def on_second_grant(self, key: str) -> None:
-        """Wait for a witness again, because a running task has got another run."""
+        """Wait for a recorder again, because a running task has got another run."""
         self.living[key] = self._owner.now
 
     def is_shared(self, key: str, is_routine: bool = False) -> bool:
@@ -419,7 +421,7 @@ class Replication:
         self._marks += 1
         mark = Mark(self._marks, tuple(sorted(files)))
         deadline = self._owner.now + patience_s
-        keeping = Keeping(list(tasks), mark, then, deadline, in_memory)
+        keeping = PendingAck(list(tasks), mark, then, deadline, in_memory)
         self.keeping.append(keeping)
         for box in self.keepers(in_memory):
             # New tasks are queued or sent already, unless a comparison must find them.
@@ -429,7 +431,7 @@ class Replication:
         else:
             self._disk.save(keeping.keys, keeping.on_written)
 
-    def _ask(self, box: Outbox, keeping: Keeping, is_sent: bool = False) -> None:
+    def _ask(self, box: Outbox, keeping: PendingAck, is_sent: bool = False) -> None:
         # They go ahead of any backlog, unless they are so many that facts would wait.
         entries = box.first if len(keeping.keys) <= FRAME_RECORDS else box.rest
         for key in keeping.keys:

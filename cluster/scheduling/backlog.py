@@ -2,10 +2,10 @@
 
 Pure (D6). Every comrade keeps this index, so that any of them can take over as leader.
 
-A task is in no line (lines.py) before its start time, while one of its conditions is
-false, or while no node that is present has one of its large inputs. It is placed again
-when that may have changed.
-A condition on another task always refers to that task's newest try.
+A task is in no line (waiting_groups.py) before its start time, while one of its
+conditions is false, or while no node that is present has one of its large inputs. It is
+placed again when that may have changed. A condition on another task always refers to
+that task's newest try.
 """
 
 from __future__ import annotations
@@ -25,9 +25,14 @@ from cluster.frames import Holding, Presence
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.eligibility import asks_of
 from cluster.scheduling.job_programs import JobPrograms
-from cluster.scheduling.lines import Lines, insert_by_age, party_of, remove_by_age
 from cluster.scheduling.peaks import Peaks, size_class
 from cluster.scheduling.verdicts import Verdicts
+from cluster.scheduling.waiting_groups import (
+    WaitingGroups,
+    insert_by_age,
+    party_of,
+    remove_by_age,
+)
 from conditions import Condition, ConditionKind
 from records.keys import hash64
 from records.record import UNFINISHED, Record, Shape, State
@@ -56,7 +61,7 @@ def waits_for(condition: Condition, newest: Record | None) -> bool:
     return newest.state is not State.DONE and not any_end_will_do
 
 
-class Search:
+class ConditionSearch:
     """The tasks that a condition on many tasks still waits for."""
 
     def __init__(self, keys: list[str]) -> None:
@@ -76,7 +81,7 @@ class Backlog:
         self.requirements: Counter[str] = Counter()  # of the unfinished tasks
         self.workers: dict[str, Worker] = {}  # those that are present, by writer
         self.unfinished: deque[Record] = deque()  # by age
-        self.lines = Lines()
+        self.lines = WaitingGroups()
         self.peaks = Peaks()
         self.programs = JobPrograms()
         self.countdowns: Countdowns | None = None  # until a task has --at
@@ -84,7 +89,7 @@ class Backlog:
         self.wanted: dict[Condition, set[str]] = {}  # `worker:` conditions
         self._awaited: dict[Condition, set[str]] = {}  # `queue:` conditions
         self.starved: dict[str, set[str]] = {}  # digests that no present node has
-        self.searches: dict[Condition, Search] = {}
+        self.searches: dict[Condition, ConditionSearch] = {}
         self._held: set[str] = set()  # the conditions that hold on some worker
         self._unplaced: deque[Record] = deque()  # to be placed in later turns
         # The ids of the comrades on this side of a partition, and on other sides.
@@ -228,7 +233,7 @@ class Backlog:
             is_foreign=self.is_foreign(record.key),
             is_bulky=bool(large),
             demands=demands_of(needs.submitter),
-            standing=self.verdicts.standing(record),
+            restrictions=self.verdicts.restrictions(record),
         )
         self.lines.move(record, shape)
 
@@ -284,7 +289,7 @@ class Backlog:
         is_known = other is not None or self.queue.purged.covers(root)
         return is_known and not waits_for(condition, other)
 
-    def search_of(self, condition: Condition) -> Search | None:
+    def search_of(self, condition: Condition) -> ConditionSearch | None:
         """Return the search for a condition on many tasks; None if it is on one."""
         if not (condition.is_on_job or condition.kind in conditions.ON_COMMANDS):
             return None
@@ -294,7 +299,7 @@ class Backlog:
             else:
                 heads = self.queue.records.heads()
                 keys = [key for _, key, state in heads if state is not State.DONE]
-            self.searches[condition] = Search(keys)
+            self.searches[condition] = ConditionSearch(keys)
         return self.searches[condition]
 
     def _matches(self, condition: Condition, record: Record) -> bool:
@@ -349,7 +354,7 @@ class Backlog:
         is_searching = any(search.left for search in self.searches.values())
         return is_searching or bool(self._unplaced)
 
-    def _continue_search(self, condition: Condition, search: Search) -> bool:
+    def _continue_search(self, condition: Condition, search: ConditionSearch) -> bool:
         """Examine some more tasks; return whether the search is complete."""
         for _ in range(min(SCAN, len(search.left))):
             count = len(search.left)

@@ -57,7 +57,7 @@ class Runs(Dict[str, Record]):
         ]
 
 
-class Stride(NamedTuple):
+class RangeHistory(NamedTuple):
     """What a worker has shown with one job; see ranges.py."""
 
     ended: int = 0  # runs, since the last mishap
@@ -101,7 +101,7 @@ class Worker:
         self.kept_for = ""  # the big task for which it is kept free
         self.units_kept_for = ""  # the same for its counted resources alone
         self.outcomes: dict[str, JobOutcomes] = {}  # by job, the latest last
-        self.strides: dict[str, Stride] = {}  # by job, the latest last
+        self.range_histories: dict[str, RangeHistory] = {}  # by job, the latest last
         self.held: dict[str, float] = {}  # jobs left to other workers -> until when
         # Lines in which it has no task's inputs -> the versions when that was found.
         self.fruitless_scans: dict[Shape, tuple[int, int]] = {}

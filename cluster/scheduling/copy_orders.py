@@ -68,20 +68,20 @@ class Transfer(NamedTuple):
     travel: Estimate = Estimate(UNKNOWN_SIZE, "")
 
 
-class Setback(NamedTuple):
+class Backoff(NamedTuple):
     """A failure, and how long it is held against the next attempt."""
 
     until: float = 0.0
     delay: float = RETRY_FIRST_S / 2
     source: str = ""
 
-    def again(self, now: float, source: str = "") -> Setback:
-        """Return the setback after one more failure."""
+    def again(self, now: float, source: str = "") -> Backoff:
+        """Return the backoff after one more failure."""
         delay = min(2 * self.delay, RETRY_MOST_S)
-        return Setback(now + delay, delay, source)
+        return Backoff(now + delay, delay, source)
 
 
-NO_SETBACK = Setback()
+NO_BACKOFF = Backoff()
 
 
 class CopyOrders:
@@ -96,9 +96,9 @@ class CopyOrders:
         self._receipts: dict[tuple[str, str], float] = {}  # digest, target -> deadline
         self._sending: dict[str, list[Transfer]] = {}  # by the writer of each uplink
         self._receiving: dict[str, list[Transfer]] = {}
-        self._setbacks: dict[str, dict[str, Setback]] = {}  # by digest, then target
+        self._backoffs: dict[str, dict[str, Backoff]] = {}  # by digest, then target
         self._paused: dict[str, float] = {}  # a target -> until when
-        self._full: dict[str, Setback] = {}  # targets that refuse spare copies
+        self._full: dict[str, Backoff] = {}  # targets that refuse spare copies
         self._indirect: dict[str, float] = {}  # a ghost -> until when
         self._inventory.listeners.append(self._on_holding)
         scheduler.inputs.unneeded_listeners.append(self._on_unneeded)
@@ -133,23 +133,23 @@ class CopyOrders:
         transfer, now = self._remove(digest, writer), self._owner.now
         is_spare = transfer.urgency is not Urgency.FEED
         if holding.presence is Presence.HERE:
-            self._setbacks.get(digest, {}).pop(writer, None)
+            self._backoffs.get(digest, {}).pop(writer, None)
             if is_spare:
                 self._full.pop(writer, None)
         elif not transfer.is_cancelled and self._is_needed(digest):
-            setbacks = self._setbacks.setdefault(digest, {})
-            setbacks[writer] = setbacks.get(writer, NO_SETBACK).again(
+            backoffs = self._backoffs.setdefault(digest, {})
+            backoffs[writer] = backoffs.get(writer, NO_BACKOFF).again(
                 now, transfer.source
             )
             if transfer.is_direct:
                 self._indirect[writer] = now + INDIRECT_S
             if is_spare:
-                self._full[writer] = self._full.get(writer, NO_SETBACK).again(now)
+                self._full[writer] = self._full.get(writer, NO_BACKOFF).again(now)
             else:
                 self._paused[writer] = now + PAUSE_S
 
     def _on_unneeded(self, digest: str) -> None:
-        self._setbacks.pop(digest, None)
+        self._backoffs.pop(digest, None)
 
     def _is_needed(self, digest: str) -> bool:
         scheduler = self._scheduler
@@ -158,7 +158,7 @@ class CopyOrders:
     def review(self) -> None:
         """Adopt an earlier leader's transfers, and end those that are pointless."""
         workers = self._scheduler.workers
-        self._setbacks = {d: s for d, s in self._setbacks.items() if self._is_needed(d)}
+        self._backoffs = {d: s for d, s in self._backoffs.items() if self._is_needed(d)}
         for (writer, digest), source_id in self._inventory.incoming.items():
             if writer in workers and writer not in self.under_way.get(digest, ()):
                 self._adopt(digest, workers[writer], source_id)
@@ -200,17 +200,17 @@ class CopyOrders:
 
     def has_failed(self, digest: str, writer: str) -> bool:
         """Return whether a node's last word on a content is a failed transfer."""
-        return writer in self._setbacks.get(digest, ())
+        return writer in self._backoffs.get(digest, ())
 
     def may_receive(self, target: Worker, digest: str, urgency: Urgency) -> bool:
         """Return whether recent failures allow sending a content to a node."""
         if target.stuck or target.is_stopping:
             return False
-        until = self._setbacks.get(digest, {}).get(target.writer, NO_SETBACK).until
+        until = self._backoffs.get(digest, {}).get(target.writer, NO_BACKOFF).until
         if urgency is Urgency.FEED:
             until = max(until, self._paused.get(target.writer, 0.0))
         else:
-            until = max(until, self._full.get(target.writer, NO_SETBACK).until)
+            until = max(until, self._full.get(target.writer, NO_BACKOFF).until)
         return until <= self._owner.now
 
     def has_free_source(self, file: File, urgency: Urgency = Urgency.FEED) -> bool:
@@ -269,7 +269,7 @@ class CopyOrders:
         copies, workers = self._inventory.copies(digest), self._scheduler.workers
         holders = {w for w in self._inventory.holders(digest) if w in workers}
         origins = {writer for writer in holders if not copies[writer].source}
-        failed = self._setbacks.get(digest, {}).get(target.writer, NO_SETBACK).source
+        failed = self._backoffs.get(digest, {}).get(target.writer, NO_BACKOFF).source
         ranked: dict[tuple[bool, bool, bool, bool, int], list[Worker]] = {}
         for writer in sorted(self.keepers(digest)):
             if self._is_supplied(digest, writer, holders):

@@ -20,7 +20,7 @@ import json
 from collections import Counter
 from typing import Callable, Iterable, Mapping
 
-from cluster.frames import COUNTS_MAX, Count, Facts
+from cluster.frames import COUNTS_MAX, Facts, StartCount
 from cluster.owner import NEVER, Owner
 from records.checks import canonical
 from records.needs import StartTime
@@ -51,7 +51,7 @@ class Countdowns:
         self._tasks: Counter[str] = Counter()  # how many in the queue have each
         self._by_wall: dict[str, float] = {}  # when the wall clock says that it is due
         # By writer: its report, and when that arrived.
-        self._heard: dict[str, tuple[Mapping[str, Count], float]] = {}
+        self._heard: dict[str, tuple[Mapping[str, StartCount], float]] = {}
         self._has_news = False
         self._next_due, self._report_at, self._save_at = NEVER, 0.0, NEVER
 
@@ -143,7 +143,7 @@ class Countdowns:
             else:
                 self._next_due = min(self._next_due, count.due)
 
-    def report(self) -> dict[str, Count] | None:
+    def report(self) -> dict[str, StartCount] | None:
         """Return what to tell the other comrades now, if anything."""
         if not (self._has_news and self._owner.is_due(self._report_at)):
             return None
@@ -162,9 +162,11 @@ class Countdowns:
         self._owner.turn_by(self._save_at)
         return canonical(left)
 
-    def _soonest(self) -> dict[str, Count]:
+    def _soonest(self) -> dict[str, StartCount]:
         counts = sorted(self._counts.values(), key=lambda count: count.due)
         return {
-            count.start.name: Count(self.left_s(count.start) or 0.0, count.is_exact)
+            count.start.name: StartCount(
+                self.left_s(count.start) or 0.0, count.is_exact
+            )
             for count in counts[:COUNTS_MAX]
         }

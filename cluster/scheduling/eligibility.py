@@ -99,12 +99,12 @@ def _is_way_settled(pairing: Pairing) -> bool:
     """While the caller is away, the way depends on the trace of each task's job."""
     if pairing.choice is NO_VIEWS:
         return True
-    return pairing.board.caller_of(pairing.record) is not None
+    return pairing.context.caller_of(pairing.record) is not None
 
 
 def _waits_for_caller(pairing: Pairing) -> bool:
-    is_plain = pairing.standing.has_missed and pairing.choice.way is Way.PLAIN
-    return is_plain and pairing.board.caller_of(pairing.record) is None
+    is_plain = pairing.restrictions.has_missed and pairing.choice.way is Way.PLAIN
+    return is_plain and pairing.context.caller_of(pairing.record) is None
 
 
 def unmet(pairing: Pairing) -> list[str]:
@@ -114,7 +114,10 @@ def unmet(pairing: Pairing) -> list[str]:
 
 
 def _is_looking_up(pairing: Pairing) -> bool:
-    meets, home = pairing.worker.meets, pairing.guest and pairing.guest.home
+    meets, home = (
+        pairing.worker.meets,
+        pairing.remote_submitter and pairing.remote_submitter.home,
+    )
     if home and pairing.uses_other_programs and home not in meets:
         return True
     return any(text not in meets for text in requirements_for(pairing))
@@ -122,7 +125,7 @@ def _is_looking_up(pairing: Pairing) -> bool:
 
 def _blamed(pairing: Pairing, blames: frozenset[str]) -> str:
     """Return which of some blames applies to a worker, or ''."""
-    if blames and pairing.guest:
+    if blames and pairing.remote_submitter:
         applicable = [ELSEWHERE]
         if pairing.uses_other_programs:
             applicable += pairing.worker.lasting_id, pairing.worker.system
@@ -136,8 +139,8 @@ def _blamed(pairing: Pairing, blames: frozenset[str]) -> str:
 
 def finding_against(pairing: Pairing) -> Finding | None:
     """Return what an earlier run has shown about a worker that its job avoids."""
-    findings = pairing.board.verdicts.findings(pairing.record)
-    blame = _blamed(pairing, pairing.standing.avoided)
+    findings = pairing.context.verdicts.findings(pairing.record)
+    blame = _blamed(pairing, pairing.restrictions.avoided)
     return findings.avoided[blame] if findings and blame else None
 
 
@@ -175,7 +178,7 @@ def _has_outlasted_pilots(record: Record) -> bool:
 
 
 def _is_longer_than_lease(pairing: Pairing) -> bool:
-    expected = pairing.board.speeds.expected_s(pairing.record, pairing.worker.name)
+    expected = pairing.context.speeds.expected_s(pairing.record, pairing.worker.name)
     return (expected or 0.0) > pairing.worker.lease
 
 
@@ -183,30 +186,30 @@ def disk_needed(pairing: Pairing) -> int:
     """Return the room for a task, and for its files in place that are yet to come."""
     if not pairing.needs.data.is_large or pairing.is_at_home:
         return pairing.disk
-    copies, writer = pairing.board.inventory.copies, pairing.worker.writer
+    copies, writer = pairing.context.inventory.copies, pairing.worker.writer
     absent = (f for f in pairing.whole_inputs if writer not in copies(f.digest))
     return pairing.disk + sum([f.size for f in absent if is_in_place(f.digest)])
 
 
 def _lacks_unlisted(pairing: Pairing) -> bool:
-    return bool(pairing.worker.lease) or not pairing.board.caller_of(pairing.record)
+    return bool(pairing.worker.lease) or not pairing.context.caller_of(pairing.record)
 
 
 def _absent_inputs(pairing: Pairing) -> str:
-    incoming, writer = pairing.board.inventory.incoming, pairing.worker.writer
+    incoming, writer = pairing.context.inventory.incoming, pairing.worker.writer
     if any((writer, file.digest) in incoming for file in pairing.whole_inputs):
         return "its input files are on their way there"
     return "its input files are not there yet"
 
 
 def _held(pairing: Pairing) -> str:
-    left_s, start = pairing.board.held_s(pairing.record), pairing.needs.start
+    left_s, start = pairing.context.held_s(pairing.record), pairing.needs.start
     assert left_s is not None and start is not None
     return f"it starts in {format_duration(ceil(left_s))} (--at {start.text})"
 
 
 def _at_limit(pairing: Pairing) -> str:
-    running, most = pairing.board.lines.running(pairing.record), pairing.needs.at_most
+    running, most = pairing.context.lines.running(pairing.record), pairing.needs.at_most
     return f"--at-most {most}: its job has {running} running"
 
 
@@ -226,7 +229,7 @@ def _busy_units(pairing: Pairing) -> list[str]:
 
 def _kept_units(pairing: Pairing) -> list[str]:
     heir, needs = (
-        pairing.board.heir_of_units(pairing.worker, pairing.now),
+        pairing.context.heir_of_units(pairing.worker, pairing.now),
         pairing.needs,
     )
     if heir is None or needs.priority > heir.needs.priority:
@@ -239,22 +242,22 @@ def _kept_units(pairing: Pairing) -> list[str]:
 
 
 def _suits_a_larger_node(pairing: Pairing) -> bool:
-    board, record, memory = pairing.board, pairing.record, pairing.worker.memory
-    if board.peaks.learned(record) <= memory:
+    context, record, memory = pairing.context, pairing.record, pairing.worker.memory
+    if context.peaks.learned(record) <= memory:
         return False
-    return memory < ALIKE * board.most_memory_for(record)
+    return memory < ALIKE * context.most_memory_for(record)
 
 
 def _lacks_learned_memory(pairing: Pairing) -> bool:
     """An idle machine takes the task in any case, since the size is only a guess."""
-    learned, worker = pairing.board.peaks.learned(pairing.record), pairing.worker
+    learned, worker = pairing.context.peaks.learned(pairing.record), pairing.worker
     if not learned or not any(each.runs for each in worker.machine):
         return False
     return learned > worker.free().memory
 
 
 def _short_of_learned(pairing: Pairing, available: int, where: str) -> str:
-    record, size = pairing.record, pairing.board.peaks.learned(pairing.record)
+    record, size = pairing.record, pairing.context.peaks.learned(pairing.record)
     what = "it may need" if record.has_run_out_of_memory() else "its job's peak is"
     return f"memory: {what} {format_size(size)}, {format_size(available)} {where}"
 
@@ -337,24 +340,32 @@ REQUIREMENTS = Rule(
 )
 SOFTWARE = (
     Rule(
-        lambda p: p.guest and p.guest.programs == MINE and p.uses_other_programs,
+        lambda p: (
+            p.remote_submitter
+            and p.remote_submitter.programs == MINE
+            and p.uses_other_programs
+        ),
         lambda p: f"--programs mine needs a full view, or {p.record.adder}",
         covers_line=_is_way_settled,
         for_borrow="with --programs mine",
     ),
     Rule(
-        lambda p: p.worker.lease and p.guest and p.guest.variables_read,
+        lambda p: (
+            p.worker.lease and p.remote_submitter and p.remote_submitter.variables_read
+        ),
         "a borrowed node gets only the variables of --env",
         for_borrow="needing variables that --env does not name",
     ),
     Rule(
-        lambda p: p.worker.lease and p.standing.has_missed,
+        lambda p: p.worker.lease and p.restrictions.has_missed,
         "a borrowed node gets only the files that were sent",
         for_borrow="needing files that were not sent",
     ),
     REQUIREMENTS,
     Rule(
-        lambda p: _blamed(p, p.standing.avoided), _finding, covers_line=_is_way_settled
+        lambda p: _blamed(p, p.restrictions.avoided),
+        _finding,
+        covers_line=_is_way_settled,
     ),
     Rule(
         _waits_for_caller,
@@ -370,7 +381,7 @@ SOFTWARE = (
     UNSEEN_FILES,
     OTHER_PROGRAMS,
     Rule(
-        lambda p: p.guest and p.standing.check is Checking.DUE,
+        lambda p: p.remote_submitter and p.restrictions.check is Checking.DUE,
         lambda p: f"{p.record.adder} is to check its failure",
     ),
 )
@@ -378,12 +389,12 @@ FIT = (*HARDWARE, *SOFTWARE)
 
 PACING = (
     Rule(
-        lambda p: p.needs.start and p.board.held_s(p.record) is not None,
+        lambda p: p.needs.start and p.context.held_s(p.record) is not None,
         _held,
         for_borrow="held by --at",
     ),
     Rule(
-        lambda p: p.needs.at_most and p.board.lines.is_at_limit(p.record),
+        lambda p: p.needs.at_most and p.context.lines.is_at_limit(p.record),
         _at_limit,
         for_borrow="held by --at-most",
     ),
@@ -399,7 +410,8 @@ HISTORY = (
     LOOKUP,
     Rule(
         lambda p: (
-            p.standing.check is Checking.AWAITED or _blamed(p, p.standing.doubted)
+            p.restrictions.check is Checking.AWAITED
+            or _blamed(p, p.restrictions.doubted)
         ),
         lambda p: f"{p.record.adder} is checking a failure of this job",
     ),
@@ -422,7 +434,7 @@ HISTORY = (
         for_borrow="likely to take longer than --time",
     ),
     Rule(
-        lambda p: p.board.should_try_another(p.worker, p.record, p.now),
+        lambda p: p.context.should_try_another(p.worker, p.record, p.now),
         "it failed there; another node is to try it",
         covers_line=_never,
     ),
@@ -459,7 +471,7 @@ SPACE = (
 ROOM = (*UNITS, *SPACE)
 
 FAILING = Rule(
-    lambda p: p.board.is_failing(p.worker, p.record) and not p.is_at_home,
+    lambda p: p.context.is_failing(p.worker, p.record) and not p.is_at_home,
     "all its recent runs failed",
 )
 # The scheduler makes exceptions to these two (its policies 1 and 7).
@@ -472,20 +484,22 @@ FAVOUR = (
 )
 
 INPUTS = Rule(
-    lambda p: not p.board.inventory.has_all(p.worker.writer, p.whole_inputs),
+    lambda p: not p.context.inventory.has_all(p.worker.writer, p.whole_inputs),
     _absent_inputs,
     covers_line=_never,
 )
 SPEED = Rule(
-    lambda p: p.board.is_outpaced(p),
+    lambda p: p.context.is_outpaced(p),
     "other nodes will finish it sooner",
     covers_line=_never,
     covers_job=True,
 )
 # Copies are ordered before a task's length is known, since no task waits for them.
-SPEED_AHEAD = SPEED._replace(forbids=lambda p: p.board.is_outpaced(p, is_hopeful=True))
+SPEED_AHEAD = SPEED._replace(
+    forbids=lambda p: p.context.is_outpaced(p, is_hopeful=True)
+)
 PROGRAMS = Rule(
-    lambda p: p.board.awaits_programs(p),
+    lambda p: p.context.awaits_programs(p),
     "the job's programs are not there yet",
     covers_line=_never,
     covers_job=True,

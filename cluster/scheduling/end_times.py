@@ -1,8 +1,8 @@
 """Whether a task should wait for another worker (D22). Pure (D6).
 
 While the caller's machine works on a job, a worker gets a task only if the others would
-not finish all waiting tasks of that job before it had finished this one. outlook.py has
-the estimates. The worker that would end a task first is therefore never held back.
+not finish all waiting tasks of that job before it had finished this one. forecast.py
+has the estimates. The worker that would end a task first is therefore never held back.
 
 Without the caller, somebody must pay for a cold start, so only speeds are compared. The
 same goes for tasks without a workspace, or for one machine; their speeds come from
@@ -18,7 +18,7 @@ from typing import Callable
 
 from cluster.frames import Presence
 from cluster.owner import NEVER
-from cluster.scheduling import journeys
+from cluster.scheduling import move_costs
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.eligibility import (
     CONDITIONS,
@@ -30,8 +30,8 @@ from cluster.scheduling.eligibility import (
     OPEN,
     ROOM,
 )
-from cluster.scheduling.outlook import FASTER, Course, LiveRun, Outlook, RunTime
-from cluster.scheduling.pairing import Board, Pairing, likeness_of
+from cluster.scheduling.forecast import FASTER, Forecast, JobHistory, LiveRun, RunTime
+from cluster.scheduling.pairing import Pairing, RuleContext, likeness_of
 from cluster.scheduling.speeds import job_of
 from conditions import ConditionKind
 from records.ended import CauseKind, was_returned
@@ -71,13 +71,13 @@ def is_warm_worker(record: Record) -> bool:
 class EndTimes:
     """The courses of the unfinished jobs, and the decisions that follow from them."""
 
-    def __init__(self, board: Board) -> None:
+    def __init__(self, context: RuleContext) -> None:
         self.review_at = NEVER  # when a worker that is held back may no longer be
-        self._board = board
-        self._courses: dict[str, Course] = {}  # by job
+        self._context = context
+        self._histories: dict[str, JobHistory] = {}  # by job
         self.runs: dict[str, LiveRun] = {}  # by key
-        self._outlooks: dict[str, Outlook] = {}  # by job, until anything changes
-        self._outlooks_at = 0.0
+        self._forecasts: dict[str, Forecast] = {}  # by job, until anything changes
+        self._forecasts_at = 0.0
         self._yield_by: dict[str, float] = {}  # by job
 
     # --- following the queue ----------------------------------------------------------
@@ -86,79 +86,79 @@ class EndTimes:
         self, record: Record, old: State | None, new: State | None, now: float
     ) -> None:
         """Follow one change of the queue."""
-        self._outlooks.clear()
-        course = None
+        self._forecasts.clear()
+        history = None
         if (old in UNFINISHED or new in UNFINISHED) and is_movable(record):
             job = job_of(record)
-            if job not in self._courses:
-                self._courses[job] = Course(self._board.speeds.earlier(record))
-            course = self._courses[job]
-            course.unfinished += (new in UNFINISHED) - (old in UNFINISHED)
-            course.most_unfinished = max(course.most_unfinished, course.unfinished)
-            course.has_breach |= any(
+            if job not in self._histories:
+                self._histories[job] = JobHistory(self._context.speeds.earlier(record))
+            history = self._histories[job]
+            history.unfinished += (new in UNFINISHED) - (old in UNFINISHED)
+            history.most_unfinished = max(history.most_unfinished, history.unfinished)
+            history.has_breach |= any(
                 ["breach" in r.detail for r in record.runs.values()]
             )
             if old is None:
-                course.scouts.add(record)
-                course.replaced += bool(course.warm_since and not record.label)
-            if not course.unfinished:
-                del self._courses[job]
+                history.early_tasks.add(record)
+                history.replaced += bool(history.warm_since and not record.label)
+            if not history.unfinished:
+                del self._histories[job]
         for run_key, run in record.runs.items():
             if run.phase in LIVING and new in UNFINISHED:
                 live = self.runs.setdefault(run_key, LiveRun(run_key, now))
                 if run.phase is Phase.STARTED:
                     live.started_at = min(live.started_at, now)
-                if course is not None:
-                    course.runs[run_key] = live
-                    course.began_at = min(course.began_at, now)
-            elif self.runs.pop(run_key, None) and course is not None:
-                _note_end(course, course.runs.pop(run_key), run, now)
+                if history is not None:
+                    history.runs[run_key] = live
+                    history.began_at = min(history.began_at, now)
+            elif self.runs.pop(run_key, None) and history is not None:
+                _note_end(history, history.runs.pop(run_key), run, now)
 
     def learn(self, worker: Worker, record: Record, run: Run, now: float) -> None:
         """Time a success, and estimate the late run that it may have outrun."""
-        board, original = self._board, record.runs.get(run.original)
-        board.speeds.learn(record, worker.name, run.detail, now)
-        loser = original and board.workers.get(original.worker)
+        context, original = self._context, record.runs.get(run.original)
+        context.speeds.learn(record, worker.name, run.detail, now)
+        loser = original and context.workers.get(original.worker)
         if loser and run.original in self.runs:
-            time = self.time(Pairing(board, loser, record, now), run.original)
+            time = self.time(Pairing(context, loser, record, now), run.original)
             if time.age_s > time.usual_s and not time.stalled_s:
                 took_s = time.age_s + time.left_s
-                board.speeds.learn(record, loser.name, {"took": took_s}, now)
+                context.speeds.learn(record, loser.name, {"took": took_s}, now)
 
     def on_workers(self) -> None:
         """Learn that some worker's facts have changed."""
-        self._outlooks.clear()
+        self._forecasts.clear()
 
-    def outlook(self, record: Record, now: float) -> Outlook | None:
+    def forecast(self, record: Record, now: float) -> Forecast | None:
         """Return the estimates for a task's job, if its caller is connected."""
-        caller = self._board.caller_of(record) if is_movable(record) else None
+        caller = self._context.caller_of(record) if is_movable(record) else None
         job = job_of(record) if caller else ""
-        if caller is None or job not in self._courses:
+        if caller is None or job not in self._histories:
             return None
-        if now != self._outlooks_at:
-            self._outlooks, self._outlooks_at = {}, now
-        if job not in self._outlooks:
-            course = self._courses[job]
-            self._outlooks[job] = Outlook(self._board, course, record, caller, now)
-        return self._outlooks[job]
+        if now != self._forecasts_at:
+            self._forecasts, self._forecasts_at = {}, now
+        if job not in self._forecasts:
+            history = self._histories[job]
+            self._forecasts[job] = Forecast(self._context, history, record, caller, now)
+        return self._forecasts[job]
 
     def time(self, pairing: Pairing, run_key: str) -> RunTime:
         """Return how far a run is, by what its own job has shown."""
-        usual_s = self._board.speeds.expected_s(pairing.record, pairing.worker.name)
+        usual_s = self._context.speeds.expected_s(pairing.record, pairing.worker.name)
         return self.runs[run_key].time(pairing.worker, usual_s or 0.0, pairing.now)
 
-    def _with_caller(self, record: Record, now: float) -> Outlook | None:
+    def _with_caller(self, record: Record, now: float) -> Forecast | None:
         """Return the same, if the caller's machine is an alternative for this task."""
-        outlook = self.outlook(record, now)
-        if outlook is None:
+        forecast = self.forecast(record, now)
+        if forecast is None:
             return None
-        pairing = Pairing(self._board, outlook.caller, record, now)
-        known, likeness = outlook.suits_caller, likeness_of(record)
+        pairing = Pairing(self._context, forecast.caller, record, now)
+        known, likeness = forecast.suits_caller, likeness_of(record)
         if likeness not in known:
-            has_run = any(key in outlook.course.runs for key in outlook.caller.runs)
+            has_run = any(key in forecast.history.runs for key in forecast.caller.runs)
             has_slot = has_run or idle_slots(pairing) > 0
             known[likeness] = has_slot and pairing.passes(WILLING)
-        return outlook if known[likeness] and not INPUTS.forbids(pairing) else None
+        return forecast if known[likeness] and not INPUTS.forbids(pairing) else None
 
     # --- holding a worker back --------------------------------------------------------
 
@@ -168,7 +168,7 @@ class EndTimes:
         With `is_hopeful`, tasks of unknown length are taken to be long, unless the
         worker is slower than the caller.
         """
-        if len(self._board.workers) < 2:
+        if len(self._context.workers) < 2:
             return False
         if self._awaits_idle_workers(pairing):
             return True
@@ -176,36 +176,36 @@ class EndTimes:
             return self._has_better_place(pairing) or self._awaits_answer(pairing)
         if _would_waste_a_copy(pairing):
             return True
-        outlook = self._with_caller(pairing.record, pairing.now)
-        if outlook is None:
+        forecast = self._with_caller(pairing.record, pairing.now)
+        if forecast is None:
             return self._is_too_slow(pairing)
-        is_held = outlook.is_cheaper_at_home(pairing) or self._ends_last(
-            pairing, outlook, is_hopeful
+        is_held = forecast.is_cheaper_at_home(pairing) or self._ends_last(
+            pairing, forecast, is_hopeful
         )
         if is_held:
-            self._review_soon(outlook, pairing.now)
+            self._review_soon(forecast, pairing.now)
         return is_held
 
     def _awaits_idle_workers(self, pairing: Pairing) -> bool:
         """A pool's workers on the caller's machine soon give way if they are idle."""
-        record, caller = pairing.record, self._board.caller_of(pairing.record)
+        record, caller = pairing.record, self._context.caller_of(pairing.record)
         if caller is None or caller is pairing.worker or not caller.is_full():
             return False
         tasks = (t for t in caller.runs.values() if t.label.name != record.label.name)
         if not any(map(is_warm_worker, tasks)):
             return False
-        if not Pairing(self._board, caller, record, pairing.now).passes(WILLING):
+        if not Pairing(self._context, caller, record, pairing.now).passes(WILLING):
             return False
         return self._waits(record.label or record.key, YIELD_S, pairing.now)
 
     def _awaits_answer(self, pairing: Pairing) -> bool:
         """An idle caller must not lose a pool's worker by being slower to report."""
-        record, caller = pairing.record, self._board.caller_of(pairing.record)
+        record, caller = pairing.record, self._context.caller_of(pairing.record)
         if caller is None or caller is pairing.worker:
             return False
         if set(record.needs.worker_conditions) - caller.holds - {HAS_PYTHON}:
             return False
-        at_home = Pairing(self._board, caller, record, pairing.now)
+        at_home = Pairing(self._context, caller, record, pairing.now)
         if not (at_home.passes(KNOWN_AT_ONCE) and idle_slots(at_home)):
             return False
         return self._waits(record.label or record.key, ANSWER_S, pairing.now)
@@ -220,27 +220,27 @@ class EndTimes:
         return now < by
 
     def _has_better_place(self, pairing: Pairing) -> bool:
-        board, record, now = self._board, pairing.record, pairing.now
-        caller, pace = board.caller_of(record), board.speeds.pace
+        context, record, now = self._context, pairing.record, pairing.now
+        caller, pace = context.caller_of(record), context.speeds.pace
         if pairing.worker is caller:
             return False
         most = pace(pairing.worker.name, now) / FASTER
         better = (
             w
-            for w in board.workers.values()
+            for w in context.workers.values()
             if w is caller or pace(w.name, now) <= most
         )
-        rivals = (Pairing(board, worker, record, now) for worker in better)
+        rivals = (Pairing(context, worker, record, now) for worker in better)
         return any(each.passes(FOR_A_RIVAL) and idle_slots(each) for each in rivals)
 
     def hold(self, pairing: Pairing) -> None:
         """Spare the next turns a comparison that has just kept a worker from a job."""
         record, now = pairing.record, pairing.now
-        outlook = self._with_caller(record, now) if record.label else None
-        if outlook is not None and not journeys.is_beside(
-            pairing.worker, outlook.caller
+        forecast = self._with_caller(record, now) if record.label else None
+        if forecast is not None and not move_costs.is_beside(
+            pairing.worker, forecast.caller
         ):
-            if len(list(self._board.lines.lanes_of(record))) == 1:
+            if len(list(self._context.lines.job_tasks_of(record))) == 1:
                 pairing.worker.held[record.label] = min(self.review_at, now + HOLD_S)
 
     def held_jobs(self, worker: Worker, now: float) -> set[str]:
@@ -250,40 +250,42 @@ class EndTimes:
             self.review_at = min([self.review_at, *worker.held.values()])
         return set(worker.held)
 
-    def _review_soon(self, outlook: Outlook, now: float) -> None:
-        pause_s = max(REVIEW_S, REVIEW_SHARE * (now - outlook.course.began_at))
+    def _review_soon(self, forecast: Forecast, now: float) -> None:
+        pause_s = max(REVIEW_S, REVIEW_SHARE * (now - forecast.history.began_at))
         self.review_at = min(self.review_at, now + pause_s)
 
-    def _ends_last(self, pairing: Pairing, outlook: Outlook, is_hopeful: bool) -> bool:
-        board, worker, record = self._board, pairing.worker, pairing.record
-        is_cautious = outlook.pace(worker) > outlook.pace(outlook.caller)
-        if outlook.needs_no_margin(pairing):
+    def _ends_last(
+        self, pairing: Pairing, forecast: Forecast, is_hopeful: bool
+    ) -> bool:
+        context, worker, record = self._context, pairing.worker, pairing.record
+        is_cautious = forecast.pace(worker) > forecast.pace(forecast.caller)
+        if forecast.needs_no_margin(pairing):
             is_cautious, is_hopeful = False, True
         is_hopeful &= not is_cautious
-        end_s = outlook.journey_s(pairing) + outlook.task_s(worker, is_hopeful) - TIE_S
-        end_s += outlook.repaying_s(pairing)
+        end_s = forecast.move_s(pairing) + forecast.task_s(worker, is_hopeful) - TIE_S
+        end_s += forecast.repaying_s(pairing)
         if is_cautious:
             end_s *= CAUTION
-        waiting = max(board.lines.waiting(record), 1)
-        if outlook.caller.is_full():
-            waiting += outlook.course.further
+        waiting = max(context.lines.waiting(record), 1)
+        if forecast.caller.is_full():
+            waiting += forecast.history.further
         most = record.needs.at_most
-        allowed = most - board.lines.running(record) if most else NEVER
+        allowed = most - context.lines.running(record) if most else NEVER
         rivals = [
-            (other, outlook.task_s(other, is_hopeful))
-            for other in board.workers.values()
+            (other, forecast.task_s(other, is_hopeful))
+            for other in context.workers.values()
             if other is not worker and other.is_open
         ]
         if sum([w.cores * (end_s // s) for w, s in rivals]) < min(waiting, allowed):
             return False  # This is usual, and needs no look at the runs.
         for other, task_s in sorted(rivals, key=lambda pair: pair[1]):
-            rival = Pairing(board, other, record, pairing.now)
-            time_s = end_s - outlook.journey_s(rival) - outlook.repaying_s(rival)
-            if time_s < task_s or not self._would_take(rival, outlook, worker):
+            rival = Pairing(context, other, record, pairing.now)
+            time_s = end_s - forecast.move_s(rival) - forecast.repaying_s(rival)
+            if time_s < task_s or not self._would_take(rival, forecast, worker):
                 continue
-            runs = (key for key in other.runs if key in outlook.course.runs)
+            runs = (key for key in other.runs if key in forecast.history.runs)
             busy_s = [
-                outlook.left_s(other, key, is_hopeful)
+                forecast.left_s(other, key, is_hopeful)
                 + task_s * (other.runs.length_at(key) - 1)
                 for key in runs
             ]
@@ -295,39 +297,45 @@ class EndTimes:
                 return True
         return False
 
-    def _would_take(self, rival: Pairing, outlook: Outlook, held: Worker) -> bool:
+    def _would_take(self, rival: Pairing, forecast: Forecast, held: Worker) -> bool:
         """The caller does not wait for a rival that may be waiting for the caller."""
-        if not rival.passes(FOR_A_RIVAL) or outlook.is_cheaper_at_home(rival):
+        if not rival.passes(FOR_A_RIVAL) or forecast.is_cheaper_at_home(rival):
             return False
-        return not (held is outlook.caller and self.awaits_programs(rival))
+        return not (held is forecast.caller and self.awaits_programs(rival))
 
     def awaits_programs(self, pairing: Pairing) -> bool:
         """Return whether a worker should get a job's programs before any task."""
-        if not journeys.lacks_programs(pairing):
+        if not move_costs.lacks_programs(pairing):
             return False
-        outlook, worker = self.outlook(pairing.record, pairing.now), pairing.worker
-        if outlook is None or outlook.is_warm(worker) or outlook.has_run_line(worker):
+        forecast, worker = self.forecast(pairing.record, pairing.now), pairing.worker
+        if (
+            forecast is None
+            or forecast.is_warm(worker)
+            or forecast.has_run_line(worker)
+        ):
             return False
         if self._with_caller(pairing.record, pairing.now) is None:
             return False
-        self._review_soon(outlook, pairing.now)
-        if not (outlook.is_measured or self._board.traces.packs_of(pairing.record)):
+        self._review_soon(forecast, pairing.now)
+        if not (forecast.is_measured or self._context.traces.packs_of(pairing.record)):
             # The caller's first task will show what they are, unless it takes longer.
-            is_short = outlook.task_s(outlook.caller) < outlook.journey_s(pairing)
-            return is_short and not outlook.needs_no_margin(pairing)
-        reports = self._board.inventory.by_writer.get(worker.writer, {})
-        holdings = (reports.get(file.digest) for file in journeys.absent_packs(pairing))
+            is_short = forecast.task_s(forecast.caller) < forecast.move_s(pairing)
+            return is_short and not forecast.needs_no_margin(pairing)
+        reports = self._context.inventory.by_writer.get(worker.writer, {})
+        holdings = (
+            reports.get(file.digest) for file in move_costs.absent_packs(pairing)
+        )
         return any(not each or each.presence is Presence.COMING for each in holdings)
 
     def has_use_for_packs(self, record: Record, now: float) -> bool:
         """Return whether a worker that lacks its programs should join a task's job."""
-        board = self._board
-        tasks = (lane.tasks[0] for lane in board.lines.lanes_of(record))
+        context = self._context
+        tasks = (job_tasks.tasks[0] for job_tasks in context.lines.job_tasks_of(record))
         pairings = (
-            Pairing(board, w, t, now) for t in tasks for w in board.workers.values()
+            Pairing(context, w, t, now) for t in tasks for w in context.workers.values()
         )
         return any(
-            journeys.lacks_programs(each)
+            move_costs.lacks_programs(each)
             and each.passes(WILLING)
             and not self.is_outpaced(each, is_hopeful=False)
             for each in pairings
@@ -335,23 +343,23 @@ class EndTimes:
 
     def _is_too_slow(self, pairing: Pairing) -> bool:
         """Compare in multiples of a task's length, which need not be known."""
-        board, record, now = self._board, pairing.record, pairing.now
+        context, record, now = self._context, pairing.record, pairing.now
         pace = self._paces_for(record, now)
         if pace is None:
             return False
         capacity, own = 0, pace(pairing.worker)
-        for other in board.workers.values():
+        for other in context.workers.values():
             ratio = own / pace(other)
-            rival = Pairing(board, other, record, now) if ratio >= FASTER else None
+            rival = Pairing(context, other, record, now) if ratio >= FASTER else None
             if rival is not None and rival.passes(FOR_A_RIVAL):
                 capacity += idle_slots(rival) * int(ratio)
                 capacity += self._timely_runs(rival) * (int(ratio) - 1)
-        return board.lines.count <= capacity and capacity > 0
+        return context.lines.count <= capacity and capacity > 0
 
     def _paces_for(
         self, record: Record, now: float
     ) -> Callable[[Worker], float] | None:
-        speeds = self._board.speeds
+        speeds = self._context.speeds
         if is_movable(record):
             job = speeds.own(record)
             return lambda worker: speeds.pace(worker.name, now, job)
@@ -369,49 +377,55 @@ class EndTimes:
 
     def is_long(self, record: Record, now: float) -> bool:
         """Return whether a task's job has been expected to last over LONG_S."""
-        outlook = self.outlook(record, now)
-        if outlook is None:
+        forecast = self.forecast(record, now)
+        if forecast is None:
             return False
-        course = outlook.course
-        age_s = now - course.began_at
-        if not course.is_long and age_s > 0 and now > course.judged_at + JUDGING_S:
-            left_s = self._left_s(outlook, record, now)
+        history = forecast.history
+        age_s = now - history.began_at
+        if not history.is_long and age_s > 0 and now > history.judged_at + JUDGING_S:
+            left_s = self._left_s(forecast, record, now)
             trust = min(age_s / SETTLING_S, 1.0)
-            course.is_long, course.judged_at = age_s + trust * left_s > LONG_S, now
-        return course.is_long
+            history.is_long, history.judged_at = age_s + trust * left_s > LONG_S, now
+        return history.is_long
 
-    def _left_s(self, outlook: Outlook, record: Record, now: float) -> float:
-        board = self._board
-        pairings = (Pairing(board, w, record, now) for w in board.workers.values())
+    def _left_s(self, forecast: Forecast, record: Record, now: float) -> float:
+        context = self._context
+        pairings = (Pairing(context, w, record, now) for w in context.workers.values())
         able = (p.worker for p in pairings if p.passes((*OPEN, *FIT)))
-        rate = sum([w.cores / outlook.task_s(w) for w in able]) or NEVER
-        return outlook.course.unfinished * record.needs.cores / rate
+        rate = sum([w.cores / forecast.task_s(w) for w in able]) or NEVER
+        return forecast.history.unfinished * record.needs.cores / rate
 
     def outlasts_sending(self, record: Record, size: int, now: float) -> bool:
         """Return whether so many bytes could leave the caller before a job ends."""
-        outlook = self._with_caller(record, now)
-        if outlook is None:
+        forecast = self._with_caller(record, now)
+        if forecast is None:
             return True
-        bytes_s = max(outlook.caller.rates.values(), default=journeys.USUAL_BYTES_S)
-        return size < bytes_s * self._left_s(outlook, record, now)
+        bytes_s = max(forecast.caller.rates.values(), default=move_costs.USUAL_BYTES_S)
+        return size < bytes_s * self._left_s(forecast, record, now)
 
-    def scouts_for(self, worker: Worker, first: Record, now: float) -> list[Record]:
+    def early_tasks_for(
+        self, worker: Worker, first: Record, now: float
+    ) -> list[Record]:
         """Return the tasks that a worker should run before the first of their line."""
-        course = self._courses.get(first.label)
-        scouts = course.scouts.waiting() if course and not first.needs.at_most else []
-        outlook = self.outlook(first, now) if scouts else None
-        if outlook is None or journeys.is_beside(worker, outlook.caller):
+        history = self._histories.get(first.label)
+        early_tasks = (
+            history.early_tasks.waiting() if history and not first.needs.at_most else []
+        )
+        forecast = self.forecast(first, now) if early_tasks else None
+        if forecast is None or move_costs.is_beside(worker, forecast.caller):
             return []
         is_long = self.is_long(first, now)
-        return [record for record in scouts if is_long and record.line == first.line]
+        return [
+            record for record in early_tasks if is_long and record.line == first.line
+        ]
 
     def needs_safety(self, record: Record, now: float) -> bool:
         """Return whether the copies for a caller's absence should be made now.
 
         They wait only in a short job for which the caller needs its processor.
         """
-        outlook = self.outlook(record, now)
-        if outlook is None or not outlook.computes or self.is_long(record, now):
+        forecast = self.forecast(record, now)
+        if forecast is None or not forecast.computes or self.is_long(record, now):
             return True
         return self._with_caller(record, now) is None
 
@@ -420,16 +434,16 @@ def _would_waste_a_copy(pairing: Pairing) -> bool:
     """A job gains nothing if its caller abandons one of its tasks for another."""
     record, copies = pairing.record, pairing.worker.runs.copies.values()
     is_own = bool(copies) and {task.label for task in copies} == {record.label or None}
-    is_bound = record.runs or pairing.standing.avoided  # perhaps to this machine
+    is_bound = record.runs or pairing.restrictions.avoided  # perhaps to this machine
     return is_own and not (is_bound or idle_slots(pairing, counts_copies=True))
 
 
-def _note_end(course: Course, live: LiveRun, run: Run, now: float) -> None:
+def _note_end(history: JobHistory, live: LiveRun, run: Run, now: float) -> None:
     if run.phase is Phase.ENDED:
-        was_warm = course.warm_since.setdefault(run.worker, now) <= live.granted_at
-        course.waits_s[run.worker] = run.detail.get("waited", 0.0) if was_warm else 0.0
+        was_warm = history.warm_since.setdefault(run.worker, now) <= live.granted_at
+        history.waits_s[run.worker] = run.detail.get("waited", 0.0) if was_warm else 0.0
     elif was_returned(run, CauseKind.TAKEN_BACK):
-        course.waits_s[run.worker] = now - live.granted_at
+        history.waits_s[run.worker] = now - live.granted_at
 
 
 def idle_slots(pairing: Pairing, counts_copies: bool = False) -> int:
@@ -445,7 +459,7 @@ def idle_slots(pairing: Pairing, counts_copies: bool = False) -> int:
         ):
             return 0
     idle = 1 if record.is_alone() else room.cores // needs.cores
-    reserved = pairing.board.peaks.reserved(record)
+    reserved = pairing.context.peaks.reserved(record)
     if reserved:
         idle = min(idle, max(room.memory // reserved, 1))
     for name, count in needs.resources:

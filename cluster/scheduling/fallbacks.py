@@ -38,9 +38,13 @@ def _submitter_at_risk(pairing: Pairing) -> Submitter | None:
 
 def unseen_files(pairing: Pairing) -> str:
     """Say which files, or which server, a task would miss without notice."""
-    guest, worker = pairing.guest, pairing.worker
-    if guest and guest.server and not (worker.site and worker.site == guest.site):
-        return f"it uses {guest.server} of {pairing.record.adder}"
+    remote_submitter, worker = pairing.remote_submitter, pairing.worker
+    if (
+        remote_submitter
+        and remote_submitter.server
+        and not (worker.site and worker.site == remote_submitter.site)
+    ):
+        return f"it uses {remote_submitter.server} of {pairing.record.adder}"
     submitter = _submitter_at_risk(pairing)
     unseen = submitter and _unseen(pairing, submitter)
     if not unseen:
@@ -65,32 +69,34 @@ def _unseen(pairing: Pairing, submitter: Submitter) -> str:
         return ""
     if submitter.home and worker.meets.get(submitter.home) is False:
         return "your home directory"
-    return "a file outside the directory" if FILES in pairing.standing.awaits else ""
+    return (
+        "a file outside the directory" if FILES in pairing.restrictions.awaits else ""
+    )
 
 
 def other_programs(pairing: Pairing) -> str:
     """Say that a task waits for the programs with which its job has begun."""
-    if pairing.guest and pairing.guest.is_warm_worker:
+    if pairing.remote_submitter and pairing.remote_submitter.is_warm_worker:
         is_cut_off = pairing.choice is CALLER_IS_AWAY
         return f"it works for a script on {pairing.record.adder}" if is_cut_off else ""
     submitter, record = _submitter_at_risk(pairing), pairing.record
-    if submitter is None or pairing.board.caller_of(record) is not None:
+    if submitter is None or pairing.context.caller_of(record) is not None:
         return ""
-    if pairing.standing.is_released or asks_for_nodes_programs(
+    if pairing.restrictions.is_released or asks_for_nodes_programs(
         pairing.needs, submitter
     ):
         return ""
-    if PROGRAMS in pairing.standing.awaits or _would_change(pairing, submitter):
+    if PROGRAMS in pairing.restrictions.awaits or _would_change(pairing, submitter):
         return f"the job uses the programs of {record.adder}"
     return ""
 
 
 def _would_change(pairing: Pairing, submitter: Submitter) -> bool:
-    worker, used = pairing.worker, pairing.board.programs.used_by(pairing.record)
+    worker, used = pairing.worker, pairing.context.programs.used_by(pairing.record)
     if not used.has_callers or (worker.site and worker.site == submitter.site):
         return False
     if worker.name in used.nodes:  # It has a share of the job with its own in any case.
-        usual = choose_way(worker, pairing.needs, pairing.standing)
+        usual = choose_way(worker, pairing.needs, pairing.restrictions)
         if not usual.way.has_callers_programs:
             return False
     likeness = submitter.likeness

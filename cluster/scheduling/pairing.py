@@ -9,10 +9,10 @@ from cluster.contents.inventory import Inventory
 from cluster.contents.traces import Traces
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.job_programs import JobPrograms
-from cluster.scheduling.lines import Lines
 from cluster.scheduling.peaks import Peaks
 from cluster.scheduling.speeds import Speeds
 from cluster.scheduling.verdicts import Verdicts
+from cluster.scheduling.waiting_groups import WaitingGroups
 from cluster.scheduling.way_choice import NO_VIEWS, choose_way
 from records.compat import NamedTuple, Protocol
 from records.needs import File
@@ -22,7 +22,7 @@ from records.ways import Way
 DISK_MARGIN_BYTES = 16 << 20  # A node's store leaves nearly as much to its database.
 
 
-class Board(Protocol):
+class RuleContext(Protocol):
     """What the rules need to know beyond one task and one worker.
 
     The scheduler is the board. Declare here any attribute of it that a rule needs.
@@ -30,7 +30,7 @@ class Board(Protocol):
 
     inputs: InputDemand
     inventory: Inventory
-    lines: Lines
+    lines: WaitingGroups
     peaks: Peaks
     programs: JobPrograms
     speeds: Speeds
@@ -79,24 +79,36 @@ def likeness_of(record: Record) -> object:
 class Pairing:
     """A task and a worker, at some moment."""
 
-    __slots__ = "board worker record now needs standing guest choice".split()
+    __slots__ = (
+        *("context", "worker", "record", "now", "needs"),
+        *("restrictions", "remote_submitter", "choice"),
+    )
 
-    def __init__(self, board: Board, worker: Worker, record: Record, now: float):
-        self.board, self.worker, self.record, self.now = board, worker, record, now
-        self.needs, self.standing = record.needs, board.verdicts.standing(record)
+    def __init__(
+        self, context: RuleContext, worker: Worker, record: Record, now: float
+    ):
+        self.context, self.worker, self.record, self.now = context, worker, record, now
+        self.needs, self.restrictions = (
+            record.needs,
+            context.verdicts.restrictions(record),
+        )
         # The task's submitter, unless this worker is the submitter's own node.
-        self.guest = None if self.is_at_home else record.needs.submitter
+        self.remote_submitter = None if self.is_at_home else record.needs.submitter
         self.choice = NO_VIEWS
         if self.needs.submitter is not None and self.needs.submitter.serves_views:
-            is_served = board.caller_of(record) is not None or (
-                not self.standing.is_beyond_trace and board.trace_of(record) is not None
+            is_served = context.caller_of(record) is not None or (
+                not self.restrictions.is_beyond_trace
+                and context.trace_of(record) is not None
             )
-            self.choice = choose_way(worker, self.needs, self.standing, is_served)
+            self.choice = choose_way(worker, self.needs, self.restrictions, is_served)
 
     @property
     def uses_other_programs(self) -> bool:
         """Whether the task would have other programs than its submitter's."""
-        return self.guest is not None and not self.choice.way.has_callers_programs
+        return (
+            self.remote_submitter is not None
+            and not self.choice.way.has_callers_programs
+        )
 
     @property
     def is_at_home(self) -> bool:
@@ -113,20 +125,20 @@ class Pairing:
     @property
     def whole_inputs(self) -> Sequence[File]:
         """The large inputs that the worker must have. It reads any others in parts."""
-        files = self.board.inputs.bulky.get(self.record.key, ())
+        files = self.context.inputs.bulky.get(self.record.key, ())
         if not self.needs.data.divisible or self.choice.way is Way.PLAIN:
             return files
-        if self.is_at_home or self.board.caller_of(self.record) is None:
+        if self.is_at_home or self.context.caller_of(self.record) is None:
             return files
         return [file for file in files if not self._is_read_in_parts(file)]
 
     def _is_read_in_parts(self, file: File) -> bool:
-        data, board, worker = self.needs.data, self.board, self.worker
+        data, context, worker = self.needs.data, self.context, self.worker
         if file.digest not in data.divisible:
             return False
-        if data.is_large and not board.inputs.is_mostly_read.get(file.digest):
+        if data.is_large and not context.inputs.is_mostly_read.get(file.digest):
             return True
-        is_copied = worker.writer in board.inventory.copies(file.digest)
+        is_copied = worker.writer in context.inventory.copies(file.digest)
         return not is_copied and 2 * file.size + DISK_MARGIN_BYTES > worker.free_disk
 
     def first_against(self, rules: Iterable[Rule]) -> Rule | None:

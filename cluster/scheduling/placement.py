@@ -31,7 +31,7 @@ from cluster.owner import NEVER, Owner
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copy_orders import PAUSE_S, CopyOrders, Urgency
 from cluster.scheduling.lost_inputs import LostInputs
-from cluster.scheduling.prefetch import BUSY_MAX, Round
+from cluster.scheduling.prefetch import BUSY_MAX, PrefetchRound
 from cluster.scheduling.scheduler import Scheduler
 from records.needs import File
 from records.record import Record, State
@@ -100,7 +100,7 @@ class Placement:
         self._versions, self._again_at = versions, owner.now + PAUSE_S
         transfers.review()
         self._follow_comrades()
-        feeding = Round(scheduler, transfers, owner.now)
+        feeding = PrefetchRound(scheduler, transfers, owner.now)
         examined = feeding.run()
         self._yielding.clear()
         self._make_second_copies()
@@ -113,7 +113,7 @@ class Placement:
         examined += len(scheduler.starved) // STARVED_PER_TASK
         self._not_before = owner.now + ROUND_S + TASK_S * examined
         has_work = self._unsafe or any(self._unspread.values()) or self._lost.since
-        if has_work or transfers.under_way or scheduler.ready:  # A setback may expire.
+        if has_work or transfers.under_way or scheduler.ready:  # A backoff may expire.
             owner.turn_by(self._again_at)
 
     def _demand(self) -> object:

@@ -21,10 +21,10 @@ from cluster.scheduling.backlog import SCAN
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copy_orders import CopyOrders, Urgency
 from cluster.scheduling.eligibility import FIT, HISTORY, PROGRAMS, ROOM, SPEED_AHEAD
-from cluster.scheduling.journeys import absent_packs
-from cluster.scheduling.lines import job_for_turns
+from cluster.scheduling.move_costs import absent_packs
 from cluster.scheduling.pairing import Pairing, likeness_of
 from cluster.scheduling.scheduler import CHOICES, Scheduler
+from cluster.scheduling.waiting_groups import job_for_turns
 from records.needs import File
 from records.record import Record
 
@@ -38,8 +38,10 @@ FOR_NOW = (*ROOM, *FOR_LATER)
 
 def first_with_packs(scheduler: Scheduler) -> Iterator[Record]:
     """Yield a waiting task of each of the next jobs whose programs are known."""
-    lanes = (lane for line in scheduler.lines.in_turn() for _, lane in line.open)
-    first = (lane.tasks[0] for lane in islice(lanes, CHOICES))
+    by_job = (
+        job_tasks for line in scheduler.lines.in_turn() for _, job_tasks in line.open
+    )
+    first = (job_tasks.tasks[0] for job_tasks in islice(by_job, CHOICES))
     return filter(scheduler.traces.packs_of, first)
 
 
@@ -63,7 +65,7 @@ class Candidate:
                 self.held[writer] = self.held.get(writer, 0) + saved
 
 
-class Round:
+class PrefetchRound:
     """One assignment of the first waiting tasks to workers."""
 
     def __init__(self, scheduler: Scheduler, transfers: CopyOrders, now: float) -> None:

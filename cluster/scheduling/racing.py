@@ -1,13 +1,13 @@
 """What an idle core does about a late run (D22). Pure (D6).
 
-It starts a second copy of the run that should end last, by outlook.RunTime:
+It starts a second copy of the run that should end last, by forecast.RunTime:
 
 1. The caller's machine trusts no forecast. It copies any run on another machine, unless
    the task is short, or that machine has shown in this job that it will be sooner.
 2. With --race, any other machine does so if its copy should end well before.
 
 Without --race the copy is sealed, and gives way to tasks. With it, a copy gets only a
-core that no waiting task could use. working/rivalry.py decides which run counts.
+core that no waiting task could use. working/rival_runs.py decides which run counts.
 
 A run that has done little but wait for files is taken back instead.
 """
@@ -23,8 +23,8 @@ from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copy_orders import CopyOrders, Urgency
 from cluster.scheduling.eligibility import INPUTS
 from cluster.scheduling.end_times import REVIEW_S, WILLING, idle_slots
-from cluster.scheduling.journeys import is_beside
-from cluster.scheduling.outlook import FASTER, SHORT_S, RunTime
+from cluster.scheduling.forecast import FASTER, SHORT_S, RunTime
+from cluster.scheduling.move_costs import is_beside
 from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.scheduler import Scheduler
 from records.ended import CauseKind, was_returned
@@ -38,8 +38,8 @@ GAIN_S = 0.5  # moving a task must save this much, to pay for a start and a stop
 class Races:
     """The running tasks that may get a copy."""
 
-    def __init__(self, board: Scheduler, transfers: CopyOrders, owner: Owner) -> None:
-        self._board, self._transfers, self._owner = board, transfers, owner
+    def __init__(self, context: Scheduler, transfers: CopyOrders, owner: Owner) -> None:
+        self._context, self._transfers, self._owner = context, transfers, owner
         self.running: dict[str, Record] = {}  # by key
         self._copiers: set[str] = set()  # their callers' lasting ids; '' for anyone
         self._review_at = 0.0
@@ -55,18 +55,18 @@ class Races:
 
     def decide(self, ballot: Ballot) -> Iterator[str]:
         """As a leader: grant copies, or order their inputs. Yield the tasks' keys."""
-        board, now = self._board, self._owner.now
-        workers = board.workers.values() if self.running else ()
+        context, now = self._context, self._owner.now
+        workers = context.workers.values() if self.running else ()
         idle = [w for w in workers if not self._copiers.isdisjoint(("", w.lasting_id))]
         idle = [w for w in idle if w.is_open and w.free(counts_copies=True).cores > 0]
         if not idle or not self._owner.is_due(self._review_at):
             return
         self._review_at = now + REVIEW_S
-        idle.sort(key=lambda w: (-board.speed_of(w, now), -w.free().cores, w.name))
+        idle.sort(key=lambda w: (-context.speed_of(w, now), -w.free().cores, w.name))
         late = sorted(self._originals(idle), key=lambda o: (-o[1].left_s, o[0].record))
         for there, time in late:
             record, (run_key,) = there.record, there.record.living()
-            pairings = (Pairing(board, w, record, now) for w in idle)
+            pairings = (Pairing(context, w, record, now) for w in idle)
             here = next((p for p in pairings if self._would_copy(p, there, time)), None)
             if here is not None and INPUTS.forbids(here):
                 for file in here.whole_inputs:
@@ -75,36 +75,36 @@ class Races:
                 idle.remove(here.worker)  # It gets the inputs of one task at a time.
             elif here is not None:
                 pause_s = GAIN_S * 2 ** len(record.rivals(run_key))  # if it is dropped
-                board.end_times.runs[run_key].copy_at = now + pause_s
-                board.grant([record], here.worker, now, ballot, original=run_key)
+                context.end_times.runs[run_key].copy_at = now + pause_s
+                context.grant([record], here.worker, now, ballot, original=run_key)
                 yield record.key
 
     def _originals(self, idle: list[Worker]) -> Iterator[tuple[Pairing, RunTime]]:
         """Yield the runs that may get a copy, and schedule the next look at them."""
-        board, now = self._board, self._owner.now
+        context, now = self._context, self._owner.now
         for record in self.running.values():
-            run_key, caller = record.living()[0], board.caller_of(record)
-            worker = board.workers.get(record.runs[run_key].worker)
+            run_key, caller = record.living()[0], context.caller_of(record)
+            worker = context.workers.get(record.runs[run_key].worker)
             if worker is None or not _may_be_copied(record, run_key):
                 continue
             if record.needs.race or (caller in idle and not is_beside(worker, caller)):
-                live = board.end_times.runs[run_key]
-                there = Pairing(board, worker, record, now)
+                live = context.end_times.runs[run_key]
+                there = Pairing(context, worker, record, now)
                 self._owner.turn_by(now + REVIEW_S * (1 + now - live.granted_at) ** 0.5)
                 if now >= live.copy_at:
-                    yield there, board.end_times.time(there, run_key)
+                    yield there, context.end_times.time(there, run_key)
 
     def _would_copy(self, here: Pairing, there: Pairing, time: RunTime) -> bool:
-        board, worker, record = self._board, here.worker, here.record
+        context, worker, record = self._context, here.worker, here.record
         if not (self._is_spare(here) if record.needs.race else here.is_at_home):
             return False
-        theirs, ours = (board.speed_of(p.worker, p.now) for p in (there, here))
-        copy_s = board.speeds.expected_s(record, worker.name)
+        theirs, ours = (context.speed_of(p.worker, p.now) for p in (there, here))
+        copy_s = context.speeds.expected_s(record, worker.name)
         copy_s = copy_s or 2 * time.age_s * theirs / ours  # as if it were half done
         is_due = record.needs.race and time.left_s >= FASTER * copy_s + GAIN_S
-        outlook = board.end_times.outlook(record, here.now)
-        if outlook and here.is_at_home and outlook.gets_copies(here):
-            is_proven = outlook.is_warm(there.worker)
+        forecast = context.end_times.forecast(record, here.now)
+        if forecast and here.is_at_home and forecast.gets_copies(here):
+            is_proven = forecast.is_warm(there.worker)
             is_sooner = is_proven and time.age_s < time.usual_s and time.left_s < copy_s
             is_short = max(copy_s, time.age_s + time.left_s) < SHORT_S
             is_due |= not (is_sooner or is_short or is_beside(there.worker, worker))
@@ -115,36 +115,42 @@ class Races:
             and all(
                 self._transfers.may_receive(worker, file.digest, Urgency.FEED)
                 for file in here.whole_inputs
-                if not board.inventory.has(worker.writer, file.digest)
+                if not context.inventory.has(worker.writer, file.digest)
             )
         )
 
     def _is_spare(self, here: Pairing) -> bool:
         """An unsealed copy needs a new machine, for which no task waits."""
-        board, worker, runs = self._board, here.worker, here.record.runs.values()
+        context, worker, runs = self._context, here.worker, here.record.runs.values()
         tried = {r.worker for r in runs if "at" in r.detail or r.phase < Phase.LOST}
-        if not board.is_settled or any(w.writer in tried for w in worker.machine):
+        if not context.is_settled or any(w.writer in tried for w in worker.machine):
             return False
-        return not any(board.fits(worker, task) for task in board.next_in_line())
+        return not any(context.fits(worker, task) for task in context.next_in_line())
 
     def to_take_back(self) -> Iterator[tuple[Worker, str]]:
         """Yield the runs that mostly wait for files, if an idle core is sooner."""
-        board, workers, now = self._board, self._board.workers.values(), self._owner.now
+        context, workers, now = (
+            self._context,
+            self._context.workers.values(),
+            self._owner.now,
+        )
         runs = {key: w for w in workers for key in w.waits if key in w.runs}
         promised: Counter[Worker] = Counter()  # idle slots
         for run_key, worker in sorted(runs.items()):
             record = worker.runs[run_key]
-            outlook = _may_take_back(record) and board.end_times.outlook(record, now)
-            if not outlook or board.lines.waiting(record):
+            forecast = _may_take_back(record) and context.end_times.forecast(
+                record, now
+            )
+            if not forecast or context.lines.waiting(record):
                 continue
-            left_s = outlook.left_s(worker, run_key) - GAIN_S
+            left_s = forecast.left_s(worker, run_key) - GAIN_S
             for other in (w for w in workers if w is not worker):
-                here = Pairing(board, other, record, now)
+                here = Pairing(context, other, record, now)
                 if (
-                    (other is outlook.caller or outlook.is_warm(other))
+                    (other is forecast.caller or forecast.is_warm(other))
                     and idle_slots(here, counts_copies=True) > promised[other]
                     and here.passes((INPUTS, *WILLING))
-                    and left_s > outlook.journey_s(here) + outlook.task_s(other)
+                    and left_s > forecast.move_s(here) + forecast.task_s(other)
                 ):
                     promised[other] += 1
                     yield worker, run_key

@@ -24,7 +24,7 @@ from __future__ import annotations
 from math import ceil
 from typing import Iterable
 
-from cluster.scheduling.capacity import Stride, Worker
+from cluster.scheduling.capacity import RangeHistory, Worker
 from cluster.scheduling.eligibility import FIT, HISTORY
 from cluster.scheduling.pairing import Pairing
 from records.record import LATE, RANGE_S, Phase, Record, Run
@@ -54,25 +54,32 @@ def may_join(record: Record) -> bool:
 
 def note_end(worker: Worker, record: Record, run: Run) -> None:
     """Learn from a run that is over."""
-    strides, submitter = worker.strides, record.needs.submitter
+    range_histories, submitter = worker.range_histories, record.needs.submitter
     if not (record.label and submitter):
         return
-    stride = strides.pop(record.label, Stride())
+    range_history = range_histories.pop(record.label, RangeHistory())
     # At home a failure is the task's own. Elsewhere it may be the machine's.
     is_sound = run.is_good or submitter.node == worker.lasting_id
     if run.phase is Phase.ENDED and is_sound:
-        weight = max(1 / (stride.ended + 1), NEWS_WEIGHT)
-        change_s = weight * (run.detail.get("took", 0.0) - stride.mean_s)
-        strides[record.label] = Stride(stride.ended + 1, stride.mean_s + change_s)
-    elif run.phase is Phase.ENDED and stride.ended > 1:
-        strides[record.label] = stride._replace(ended=stride.ended // 2)
-    if len(strides) > JOBS_MAX:
-        del strides[next(iter(strides))]
+        weight = max(1 / (range_history.ended + 1), NEWS_WEIGHT)
+        change_s = weight * (run.detail.get("took", 0.0) - range_history.mean_s)
+        range_histories[record.label] = RangeHistory(
+            range_history.ended + 1, range_history.mean_s + change_s
+        )
+    elif run.phase is Phase.ENDED and range_history.ended > 1:
+        range_histories[record.label] = range_history._replace(
+            ended=range_history.ended // 2
+        )
+    if len(range_histories) > JOBS_MAX:
+        del range_histories[next(iter(range_histories))]
 
 
 def work_s(pairing: Pairing) -> float:
     """Return how long a worker's ranges of a task's job should take."""
-    caller, pace = pairing.board.caller_of(pairing.record), pairing.board.speeds.pace
+    caller, pace = (
+        pairing.context.caller_of(pairing.record),
+        pairing.context.speeds.pace,
+    )
     if caller is None or caller is pairing.worker:
         return RANGE_S
     ratio = pace(pairing.worker.name, pairing.now) / pace(caller.name, pairing.now)
@@ -81,35 +88,37 @@ def work_s(pairing: Pairing) -> float:
 
 def length_for(pairing: Pairing) -> int:
     """Return how many tasks a range may have that begins with this one."""
-    board, worker, record = pairing.board, pairing.worker, pairing.record
-    stride = worker.strides.get(record.label)
-    if stride is None or worker.lease or not may_join(record):
+    context, worker, record = pairing.context, pairing.worker, pairing.record
+    range_history = worker.range_histories.get(record.label)
+    if range_history is None or worker.lease or not may_join(record):
         return 1
-    range_s, task_s = work_s(pairing), max(stride.mean_s, 0.0) + BETWEEN_S
+    range_s, task_s = work_s(pairing), max(range_history.mean_s, 0.0) + BETWEEN_S
     if 0 < record.needs.timeout < 2 * LATE * range_s:  # Only an announced run is timed.
         return 1
-    most = min(int(range_s / task_s), GROWTH * stride.ended, LENGTH_MAX)
+    most = min(int(range_s / task_s), GROWTH * range_history.ended, LENGTH_MAX)
     if most <= 1:
         return 1
 
     def rate_of(each: Worker) -> float:
-        return 1 / board.speeds.pace(each.name, pairing.now, board.speeds.own(record))
+        return 1 / context.speeds.pace(
+            each.name, pairing.now, context.speeds.own(record)
+        )
 
-    total = sum([w.cores * rate_of(w) for w in board.workers.values() if w.is_open])
-    share = board.lines.waiting(record) * record.needs.cores * rate_of(worker) / total
+    total = sum([w.cores * rate_of(w) for w in context.workers.values() if w.is_open])
+    share = context.lines.waiting(record) * record.needs.cores * rate_of(worker) / total
     wanted = max(ceil(share / 2), int(SMALL_S / task_s))
     return max(min(wanted, int(share), most), 1)
 
 
 def followers(head: Pairing, candidates: Iterable[Record], count: int) -> list[Record]:
     """Return up to `count` of some tasks of a line, to run behind one of that line."""
-    board, worker, first = head.board, head.worker, head.record
+    context, worker, first = head.context, head.worker, head.record
     found: list[Record] = []
     disk = worker.free().disk - head.disk
     for record in candidates:
         if record is first or record.label != first.label:
             continue
-        pairing = Pairing(board, worker, record, head.now)
+        pairing = Pairing(context, worker, record, head.now)
         disk -= pairing.disk
         if len(found) == count or disk < 0 or not may_join(record):
             break

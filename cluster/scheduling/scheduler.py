@@ -5,9 +5,9 @@ says that this node leads. It remembers nothing that would matter after a restar
 Whether a task may run on a worker is decided by the table in eligibility.py.
 
 The policy:
-1. Priority, turns, then age (lines.py). Smaller tasks may pass a big one that has no
-   room; after PATIENCE_S a worker is kept free for it (backfill, as in Slurm). If it
-   lacks only counted resources, only those are kept.
+1. Priority, turns, then age (waiting_groups.py). Smaller tasks may pass a big one
+   that has no room; after PATIENCE_S a worker is kept free for it (backfill, as in
+   Slurm). If it lacks only counted resources, only those are kept.
 2. A task with large inputs goes only to a worker that has them. Among such tasks a
    worker prefers one that few others have, so that no transfer is wasted.
 3. A slow or cold worker gets no task while others would finish sooner (end_times.py).
@@ -47,10 +47,10 @@ from cluster.scheduling.eligibility import (
     asks_of,
 )
 from cluster.scheduling.end_times import EndTimes, is_warm_worker
-from cluster.scheduling.lines import Party, TaskLine, job_for_turns
 from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.spare_room import SpareRoom
 from cluster.scheduling.speeds import Speeds
+from cluster.scheduling.waiting_groups import Party, WaitingGroup, job_for_turns
 from records.ended import CauseKind, was_returned
 from records.keys import run_order
 from records.record import (
@@ -266,7 +266,7 @@ class Scheduler(Backlog):
         is_ready = task and task.line and not self.lines.is_at_limit(task)
         return task if is_ready else None
 
-    def _may_pass(self, line: TaskLine, kept: Record) -> bool:
+    def _may_pass(self, line: WaitingGroup, kept: Record) -> bool:
         """Return whether a line may use a machine that is kept free for a task."""
         first = line.first
         if line.shape == kept.line or first.needs.priority > kept.needs.priority:
@@ -276,14 +276,16 @@ class Scheduler(Backlog):
         is_starving = not (is_same_job or self.lines.running(kept))
         return not is_starving and self.lines.is_before(first, kept)
 
-    def _first_for(self, worker: Worker, line: TaskLine, now: float) -> Record | None:
+    def _first_for(
+        self, worker: Worker, line: WaitingGroup, now: float
+    ) -> Record | None:
         """Return the first task of a line that may go to a worker."""
         held = self.end_times.held_jobs(worker, now)
         for record in self._candidates(worker, line, held, now):
             pairing, job = Pairing(self, worker, record, now), job_for_turns(record)
             if FAILING.forbids(pairing) and not streaks.may_try_again(worker, job, now):
                 held.add(job)
-                if held >= line.lanes.keys():
+                if held >= line.by_job.keys():
                     break
                 continue
             rule = pairing.first_against(FOR_A_GRANT)
@@ -298,21 +300,21 @@ class Scheduler(Backlog):
             if rule.covers_job:
                 held.add(job)
                 self.end_times.hold(pairing)
-            if rule.covers_line(pairing) or held >= line.lanes.keys():
+            if rule.covers_line(pairing) or held >= line.by_job.keys():
                 break
         return None
 
     def _candidates(
-        self, worker: Worker, line: TaskLine, held: set[str], now: float
+        self, worker: Worker, line: WaitingGroup, held: set[str], now: float
     ) -> Iterator[Record]:
         """Yield tasks of a line whose inputs a worker has, but none of `held` jobs."""
-        if held >= line.lanes.keys():
+        if held >= line.by_job.keys():
             return
-        for record in self.end_times.scouts_for(worker, line.first, now):
+        for record in self.end_times.early_tasks_for(worker, line.first, now):
             if not INPUTS.forbids(Pairing(self, worker, record, now)):
                 yield record
         if not line.shape.is_bulky:
-            yield from islice(line.lane_by_lane(held), SCAN)
+            yield from islice(line.job_by_job(held), SCAN)
             return
         first = Pairing(self, worker, line.first, now)
         rule = first.first_against(FIT)
@@ -320,7 +322,9 @@ class Scheduler(Backlog):
             at_hand = self._at_hand(worker, line, now)
             yield from (each for each in at_hand if job_for_turns(each) not in held)
 
-    def _at_hand(self, worker: Worker, line: TaskLine, now: float) -> Iterator[Record]:
+    def _at_hand(
+        self, worker: Worker, line: WaitingGroup, now: float
+    ) -> Iterator[Record]:
         """Yield tasks whose inputs a worker has: job by job, the least copied first."""
         inventory, shape = self.inventory, line.shape
         versions = self.lines.version, inventory.version
@@ -489,7 +493,7 @@ class Scheduler(Backlog):
         if not count or record.line is None or self.is_failing(head.worker, record):
             return []
         line = self.lines.by_shape[record.line]
-        tasks: Iterable[Record] = line.lanes[job_for_turns(record)].tasks
+        tasks: Iterable[Record] = line.by_job[job_for_turns(record)].tasks
         if line.shape.is_bulky:
             tasks = self._at_hand(head.worker, line, head.now)
         return ranges.followers(head, takewhile(self.is_unblocked, tasks), count)

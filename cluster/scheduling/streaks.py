@@ -8,7 +8,7 @@ therefore compared only with the runs of the same job on another machine.
 from __future__ import annotations
 
 from cluster.scheduling.capacity import JobOutcomes, Worker
-from cluster.scheduling.lines import job_for_turns
+from cluster.scheduling.waiting_groups import job_for_turns
 from records.record import Record
 
 STREAK, DOUBT_S = 5, 10.0  # after so many failures in a row: one task each 10 s

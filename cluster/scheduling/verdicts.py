@@ -50,8 +50,8 @@ from records.record import (
     Evidence,
     Phase,
     Record,
+    Restrictions,
     Run,
-    Standing,
     State,
 )
 from records.submitter import Submitter, demands_of
@@ -66,7 +66,8 @@ DOUBTS_MAX = 3  # unchecked failures, after which a job waits before it uses the
 # Blames, besides a node's lasting id and a system.
 ELSEWHERE = "any machine but the caller's"
 ANY_VIEW = "any view"
-# Only for a pool's calls. python/leoronic/inputs/call_files.py has all five as Manner.
+# Only for a pool's calls. python/leoronic/inputs/call_files.py has all five as
+# Workaround.
 COPY_AT_HOME = "a copy on the caller's machine"
 CALLERS_PROGRAMS = "the caller's programs"
 MONITOR = "the monitor"
@@ -82,7 +83,7 @@ def views_on(machine: str) -> str:
     return "a view on " + machine
 
 
-class Ruling(NamedTuple):
+class RunDecision(NamedTuple):
     """What becomes of a run that has ended here."""
 
     evidence: Evidence = NO_EVIDENCE
@@ -93,12 +94,12 @@ class Ruling(NamedTuple):
 
 def verdict_on(
     end: Ended, submitter: Submitter | None, offer: Offer, grant: Detail
-) -> Ruling:
+) -> RunDecision:
     """Return the verdict on a run."""
     if submitter is None and end.void:
-        return Ruling(cause=end.void.what)
+        return RunDecision(cause=end.void.what)
     if submitter is None or not (end.exit or end.void):
-        return Ruling()
+        return RunDecision()
     machine, way = offer["lasting_id"], way_of(grant)
     if end.void and end.void.kind is Lack.PROCESSOR:
         return _verdict_on_processor(end.void.what, submitter, machine, way)
@@ -107,13 +108,13 @@ def verdict_on(
     if submitter.is_pool:  # A warm worker cannot be run again as a check.
         is_foreign = way is Way.FULL or _is_older(offer, submitter)
         if end.exit != ILLEGAL_INSTRUCTION or not is_foreign:
-            return Ruling()
+            return RunDecision()
         why = TOO_OLD + "the script's packages"
-        return Ruling(Evidence(void=why, blame=_programs_in(way, machine)), True)
+        return RunDecision(Evidence(void=why, blame=_programs_in(way, machine)), True)
     is_exempt = submitter.is_for_one_machine or machine == submitter.node
     if is_exempt or not submitter.may_repeat or way is Way.LOCAL:
-        return Ruling()
-    return Ruling(_suspicion(end, submitter, offer, way))
+        return RunDecision()
+    return RunDecision(_suspicion(end, submitter, offer, way))
 
 
 def _suspicion(end: Ended, submitter: Submitter, offer: Offer, way: Way) -> Evidence:
@@ -143,22 +144,22 @@ def _programs_in(way: Way, machine: str) -> str:
 
 def _verdict_on_processor(
     program: str, submitter: Submitter, machine: str, way: Way
-) -> Ruling:
+) -> RunDecision:
     why = TOO_OLD + program
     if submitter.is_for_one_machine or not submitter.may_repeat:
-        return Ruling(Evidence(void=why), False, why, ILLEGAL_INSTRUCTION)
-    return Ruling(Evidence(void=why, blame=_programs_in(way, machine)), True)
+        return RunDecision(Evidence(void=why), False, why, ILLEGAL_INSTRUCTION)
+    return RunDecision(Evidence(void=why, blame=_programs_in(way, machine)), True)
 
 
 def _verdict_on_void(
     void: Void, submitter: Submitter, machine: str, grant: Detail
-) -> Ruling:
+) -> RunDecision:
     kind, what = void
     if kind in (Lack.PROGRAM, Lack.PATH):
         evidence = Evidence(lack=what, blame=_blame_for(kind, machine))
         if submitter.may_repeat or kind is Lack.PATH:
-            return Ruling(evidence, True)
-        return Ruling(evidence, False, f"the machine lacks {what}", NOT_FOUND)
+            return RunDecision(evidence, True)
+        return RunDecision(evidence, False, f"the machine lacks {what}", NOT_FOUND)
     evidence = Evidence(void=what)
     if kind is Lack.FILE:
         evidence = Evidence(void=f"it needs {what}, which was not sent", missed=what)
@@ -171,8 +172,8 @@ def _verdict_on_void(
         evidence = Evidence(void=what, blame=blame)
     is_stranded = kind is Lack.ROOM and submitter.is_for_one_machine
     if kind is Lack.VERSION or is_stranded or not submitter.may_repeat:
-        return Ruling(Evidence(void=evidence.void), False, evidence.void)
-    return Ruling(evidence, True)
+        return RunDecision(Evidence(void=evidence.void), False, evidence.void)
+    return RunDecision(evidence, True)
 
 
 def _blame_for(kind: Lack, machine: str, is_at_home: bool = False) -> str:
@@ -195,14 +196,14 @@ class CallCase(NamedTuple):
     may_run_in_place: bool  # in the script's directory itself
 
 
-class CallRuling(NamedTuple):
+class CallDecision(NamedTuple):
     """With `blames`, a call runs again. Otherwise it fails, or gets a warning."""
 
     blames: Sequence[str] = ()
     is_failure: bool = False
 
 
-def verdict_on_call(case: CallCase) -> CallRuling:
+def verdict_on_call(case: CallCase) -> CallDecision:
     """Return the verdict on a call. It is repeated only with a new blame."""
     blames = sorted(set(_blames_of(case)).difference(case.avoided))
     avoided = {*case.avoided, *blames}
@@ -211,8 +212,8 @@ def verdict_on_call(case: CallCase) -> CallRuling:
     else:
         has_machine = not avoided.issuperset(case.machines)
     if blames and has_machine:
-        return CallRuling(blames)
-    return CallRuling(is_failure=case.is_certain)
+        return CallDecision(blames)
+    return CallDecision(is_failure=case.is_certain)
 
 
 def _blames_of(case: CallCase) -> list[str]:
@@ -261,8 +262,8 @@ class Findings:
         self.avoided: dict[str, Finding] = {}  # by blame: a lasting id or a system
         self.unchecked: dict[str, Record] = {}  # the tasks with open suspects, by key
         self.has_own_failure = False
-        self.witnesses: set[str] = set()  # the keys of the tasks that showed all this
-        self.standing = UNRESTRICTED  # of the tasks that have no open suspect
+        self.recorders: set[str] = set()  # the keys of the tasks that showed all this
+        self.restrictions = UNRESTRICTED  # of the tasks that have no open suspect
         self.checked = ""  # the key of the task that the last resort is to run
         self.uncheckable_since: float | None = None  # as a leader has seen it
 
@@ -276,7 +277,7 @@ class Findings:
             is_void = run.evidence.blame and not run.evidence.sign
             if is_void or (is_cleared and run.is_suspect):
                 self.avoided.setdefault(run.evidence.blame, _finding(run))
-        self.witnesses.add(record.key)
+        self.recorders.add(record.key)
         self.unchecked[record.key] = record
 
     def conclude(self) -> None:
@@ -285,7 +286,7 @@ class Findings:
         self.unchecked = {k: task for k, task in self.unchecked.items() if blames[k]}
         doubts = Counter(blame for each in blames.values() for blame in each)
         doubted = (blame for blame, count in doubts.items() if count >= DOUBTS_MAX)
-        self.standing = Standing(frozenset(self.avoided), frozenset(doubted))
+        self.restrictions = Restrictions(frozenset(self.avoided), frozenset(doubted))
         # One that is running is the check, whichever leader granted it.
         ranked = [(not task.living(), task) for task in self.unchecked.values()]
         self.checked = min(ranked)[1].key if ranked and not self.has_own_failure else ""
@@ -316,9 +317,9 @@ class Verdicts:
         if not any(run.evidence.blame for run in record.runs.values()):
             return
         findings = self._jobs.setdefault(_job_of(record), Findings())
-        before, affected = findings.standing, list(findings.unchecked)
+        before, affected = findings.restrictions, list(findings.unchecked)
         if is_gone:
-            findings.witnesses.discard(record.key)
+            findings.recorders.discard(record.key)
             findings.unchecked.pop(record.key, None)
         else:
             findings.learn(record)
@@ -326,9 +327,9 @@ class Verdicts:
         self._checking.pop(findings, None)
         if findings.unchecked:
             self._checking[findings] = None
-        if not findings.witnesses:
+        if not findings.recorders:
             del self._jobs[_job_of(record)]
-        is_general = findings.standing != before or not findings.witnesses
+        is_general = findings.restrictions != before or not findings.recorders
         self._on_news(record, None if is_general else affected)
 
     def findings(self, record: Record) -> Findings | None:
@@ -337,29 +338,31 @@ class Verdicts:
             return None
         return self._jobs.get(_job_of(record))
 
-    def standing(self, record: Record) -> Standing:
+    def restrictions(self, record: Record) -> Restrictions:
         """Return what its runs and the findings of its job mean for a waiting task."""
-        standing = self._standing_in_job(record)
+        restrictions = self._restrictions_in_job(record)
         for evidence in (run.evidence for run in record.runs.values()):
             if evidence.missed:
-                standing = standing._replace(has_missed=True)
+                restrictions = restrictions._replace(has_missed=True)
             if evidence.beyond:
-                standing = standing._replace(is_beyond_trace=True)
+                restrictions = restrictions._replace(is_beyond_trace=True)
             if evidence.awaits:
-                awaits = standing.awaits | {evidence.awaits}
-                standing = standing._replace(awaits=awaits)
-        return standing._replace(is_released=True) if record.released else standing
+                awaits = restrictions.awaits | {evidence.awaits}
+                restrictions = restrictions._replace(awaits=awaits)
+        return (
+            restrictions._replace(is_released=True) if record.released else restrictions
+        )
 
-    def _standing_in_job(self, record: Record) -> Standing:
+    def _restrictions_in_job(self, record: Record) -> Restrictions:
         findings = self.findings(record)
         if findings is None:
             return UNRESTRICTED
         if record.key not in findings.unchecked:
-            return findings.standing
+            return findings.restrictions
         blames = frozenset(run.evidence.blame for run in _suspects(record))
         check = Checking.DUE if record.key == findings.checked else Checking.AWAITED
-        views = findings.standing.avoided & {ANY_VIEW}
-        return Standing(views, blames & {ELSEWHERE}, check)
+        views = findings.restrictions.avoided & {ANY_VIEW}
+        return Restrictions(views, blames & {ELSEWHERE}, check)
 
     def checking(self) -> Iterator[Findings]:
         """Yield the findings of the jobs that have unchecked failures."""

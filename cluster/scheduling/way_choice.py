@@ -11,7 +11,7 @@ from cluster.scheduling.capacity import Worker
 from cluster.scheduling.verdicts import ANY_VIEW, ELSEWHERE, full_view_on, views_on
 from records.compat import NamedTuple
 from records.needs import Needs
-from records.record import UNRESTRICTED, Checking, Standing
+from records.record import UNRESTRICTED, Checking, Restrictions
 from records.submitter import Submitter
 from records.ways import NO_LISTENER, Way, asks_for_nodes_programs
 
@@ -31,7 +31,7 @@ IS_NESTED = WayChoice(Way.PLAIN, "the task was added inside a view")
 def choose_way(
     worker: Worker,
     needs: Needs,
-    standing: Standing = UNRESTRICTED,
+    restrictions: Restrictions = UNRESTRICTED,
     is_served: bool = True,
 ) -> WayChoice:
     """Choose. `is_served`: the caller is connected, or the job's trace may suffice."""
@@ -40,14 +40,16 @@ def choose_way(
         return NO_VIEWS
     if worker.lease or (worker.viewless and not has_unguarded_view(worker, submitter)):
         return WayChoice(Way.PLAIN, worker.viewless or "it is borrowed")
-    is_checking_view = standing.check is Checking.DUE and ELSEWHERE in standing.doubted
+    is_checking_view = (
+        restrictions.check is Checking.DUE and ELSEWHERE in restrictions.doubted
+    )
     is_checking_view &= not submitter.lacks_neighbours
     blames = ANY_VIEW, views_on(worker.lasting_id)
-    if is_checking_view or not standing.avoided.isdisjoint(blames):
+    if is_checking_view or not restrictions.avoided.isdisjoint(blames):
         return WayChoice(Way.PLAIN, "the job does not work in a view")
     if not is_served:
         return CALLER_IS_AWAY
-    return _choose_view(worker, needs, submitter, standing)
+    return _choose_view(worker, needs, submitter, restrictions)
 
 
 def has_unguarded_view(worker: Worker, submitter: Submitter) -> bool:
@@ -61,7 +63,7 @@ def has_unguarded_view(worker: Worker, submitter: Submitter) -> bool:
 
 
 def _choose_view(
-    worker: Worker, needs: Needs, submitter: Submitter, standing: Standing
+    worker: Worker, needs: Needs, submitter: Submitter, restrictions: Restrictions
 ) -> WayChoice:
     # A nested task's directory may exist only in its parent's view, and a mount point
     # must not appear among the user's files.
@@ -78,6 +80,6 @@ def _choose_view(
         return at_home
     if not submitter.has_architecture(worker.architecture):
         return WayChoice(Way.DIRECTORY, "it has another architecture")
-    if full_view_on(worker.lasting_id) in standing.avoided:
+    if full_view_on(worker.lasting_id) in restrictions.avoided:
         return WayChoice(Way.DIRECTORY, "the job's programs need a newer processor")
     return WayChoice(Way.FULL)

@@ -12,7 +12,7 @@ from cluster.frames import Facts
 from cluster.owner import Owner
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.eligibility import CONDITIONS, FIT
-from cluster.scheduling.pairing import Board, Pairing
+from cluster.scheduling.pairing import Pairing, RuleContext
 from cluster.working import pausing
 from records.record import Record
 
@@ -20,8 +20,10 @@ from records.record import Record
 class Releases:
     """Finds the tasks that should leave a paused comrade or its paused ghosts."""
 
-    def __init__(self, own: pausing.Pausing, board: Board, owner: Owner) -> None:
-        self._pausing, self._board, self._owner = own, board, owner
+    def __init__(
+        self, own: pausing.Pausing, context: RuleContext, owner: Owner
+    ) -> None:
+        self._pausing, self._context, self._owner = own, context, owner
         self._due: dict[str, float] = {}  # a paused worker's writer -> its next check
 
     def step(
@@ -51,7 +53,7 @@ class Releases:
                 self._pausing.release(movable)
 
     def _could_run(self, worker: Worker, facts: Facts, record: Record) -> bool:
-        pairing = Pairing(self._board, worker, record, self._owner.now)
+        pairing = Pairing(self._context, worker, record, self._owner.now)
         # Nodes report on conditions only for tasks that are waiting.
         return pairing.passes(rule for rule in FIT if rule is not CONDITIONS) and all(
             each in worker.holds or conditions.holds(each, facts, conditions.NO_DISK)

@@ -21,7 +21,7 @@ The runs of a range (scheduling/ranges.py) take the room of one. The sandbox giv
 its turn. One that was declared LOST is not refuted, since it may never have started.
 A *cancelled* task is deleted here, unless its run turns out to have ended by itself.
 
-rivalry.py has the rules for second copies. A leader grants tasks as if there were no
+rival_runs.py has the rules for second copies. A leader grants tasks as if there were no
 sealed copies, so a grant may have to wait here until one has been killed.
 """
 
@@ -34,8 +34,8 @@ from cluster.effects import Check, Kill, Start, Want
 from cluster.frames import Offer, Processor, clipped
 from cluster.owner import Owner
 from cluster.scheduling.verdicts import verdict_on
-from cluster.working import rivalry
-from cluster.working.rivalry import SUPERFLUOUS, unwanted
+from cluster.working import rival_runs
+from cluster.working.rival_runs import SUPERFLUOUS, unwanted
 from conditions import Condition
 from records.compat import NamedTuple
 from records.ended import DELETED, HANDED_BACK, OUT_OF_MEMORY, OUTRUN, TAKEN_BACK, Ended
@@ -191,7 +191,7 @@ class RunKeeper:
             self.kill(run_key, SUPERFLUOUS, KILL_GRACE_S)
         if self.offer["paused"] or self.offer["draining"] or self.offer["stuck"]:
             for run_key in self._giving_way():
-                self.kill(run_key, rivalry.WITHDRAWN, 0.0)
+                self.kill(run_key, rival_runs.WITHDRAWN, 0.0)
         self.hindrance = HANDED_BACK if self.is_stopping else ""
 
     def stop_awaiting(self, digest: str) -> None:
@@ -206,12 +206,12 @@ class RunKeeper:
         if run.phase is Phase.LOST and not is_given_up:
             self._advance(record.key, run_key, Phase.STARTED)
         why = unwanted(record, run_key) or (RANGE_LOST if is_given_up else "")
-        others = rivalry.duplicates(record, run_key)
+        others = rival_runs.duplicates(record, run_key)
         started = (key for key in others if record.runs[key].phase is Phase.STARTED)
         if any(run_order(key) < run_order(run_key) for key in started):
             why = why or DUPLICATE
         if why and not (why == OUTRUN and run_key in self.failed):
-            is_abrupt = rivalry.ends_unnoticed(record, run_key, why)
+            is_abrupt = rival_runs.ends_unnoticed(record, run_key, why)
             self.kill(run_key, why, 0.0 if is_abrupt else KILL_GRACE_S)
             if is_abrupt and self.killed[run_key] == OUTRUN:
                 # The copy counts at once, since a slow machine is slow to clean up too.
@@ -224,7 +224,7 @@ class RunKeeper:
         copies = [] if record.runs[run_key].is_sealed else self._giving_way()
         if term < self.term:
             why = STALE
-        elif rivalry.runs_elsewhere(record, run_key):
+        elif rival_runs.runs_elsewhere(record, run_key):
             why = ELSEWHERE
         elif not (is_follower or self._has_room(record, without=copies)):
             why = NO_ROOM
@@ -240,7 +240,7 @@ class RunKeeper:
             why = NO_FILE
         if why:
             self._advance(record.key, run_key, Phase.RETURNED, why=why)
-        elif lacked or (leader == self.writer and self._awaits_witness(record)):
+        elif lacked or (leader == self.writer and self._awaits_recorder(record)):
             self.changed.add(record.key)
         elif not is_follower and self._displaces(record, copies):
             self.changed.add(record.key)
@@ -271,10 +271,10 @@ class RunKeeper:
         if self._has_room(record, without=()) and record.needs.memory <= max(memory, 0):
             return False
         if self.killed.keys().isdisjoint(copies):
-            self.kill(copies[-1], rivalry.DISPLACED, 0.0)
+            self.kill(copies[-1], rival_runs.DISPLACED, 0.0)
         return True
 
-    def _awaits_witness(self, record: Record) -> bool:
+    def _awaits_recorder(self, record: Record) -> bool:
         return not self._is_shared(record.key, self.is_routine(record))
 
     def is_routine(self, record: Record) -> bool:
@@ -412,14 +412,16 @@ class RunKeeper:
         verdict = verdict_on(end, submitter, self.offer, grant)
         evidence = verdict.evidence.stored()
         has_succeeded = end.exit == 0 and not end.cause  # before TERM reached it
-        if record and rivalry.is_dropped(record, end, why):
-            self._advance(key, end.run, Phase.RETURNED, **rivalry.dropping(end, why))
+        if record and rival_runs.is_dropped(record, end, why):
+            self._advance(key, end.run, Phase.RETURNED, **rival_runs.dropping(end, why))
         elif verdict.is_repeated:
             why = verdict.evidence.reason
             self._advance(key, end.run, Phase.RETURNED, why=why, **evidence)
         elif why and why != DELETED and not (has_succeeded or end.void):
             self._advance(key, end.run, Phase.RETURNED, why=why)
-        elif record and run and not has_succeeded and rivalry.defers(record, end.run):
+        elif (
+            record and run and not has_succeeded and rival_runs.defers(record, end.run)
+        ):
             how = verdict.cause or end.cause or f"exit {end.exit}"
             why = why or f"it failed ({how}) while another copy ran"
             self._advance(key, end.run, Phase.RETURNED, why=why)

@@ -19,7 +19,7 @@ from records.record import NewTask, Record
 if TYPE_CHECKING:
     from cluster.core import Core
     from cluster.effects import Acked
-    from cluster.replication.acknowledging import Adding
+    from cluster.replication.acknowledging import AddProgress
 
 CHECKED_MAX = 10  # of the tasks just added, how many are checked for being impossible
 PROGRESS_S = 0.5
@@ -117,7 +117,7 @@ async def add_to_queue(
     return added
 
 
-async def _show_progress(call: Call, adding: Adding) -> None:
+async def _show_progress(call: Call, adding: AddProgress) -> None:
     while True:
         await call.sleep(PROGRESS_S)
         if adding.total_bytes:

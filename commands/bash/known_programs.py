@@ -12,7 +12,7 @@ import re
 from typing import Iterator, Sequence
 
 from commands.bash import syntax
-from commands.bash.scanner import MARKER, UNKNOWN, Spot, escape
+from commands.bash.scanner import MARKER, UNKNOWN, PlaceholderMatch, escape
 from commands.bash.words import literal
 
 SCRIPTS_MAX = 4  # levels of bash -c within bash -c
@@ -160,16 +160,20 @@ def _shell_script(command: syntax.Command) -> str | None:
     return None
 
 
-def inner_line(command: syntax.Command) -> syntax.Line | None:
+def inner_line(command: syntax.Command) -> syntax.CommandLine | None:
     """Parse the text that a command hands to a shell: bash -c TEXT, eval TEXT."""
     script = _shell_script(command)
     if not script:
         return None
     markers = MARKER.finditer(script)
-    return syntax.parse(script, {m.start(): Spot(m.end(), m[0]) for m in markers})
+    return syntax.parse(
+        script, {m.start(): PlaceholderMatch(m.end(), m[0]) for m in markers}
+    )
 
 
-def lines_within(line: syntax.Line, depth: int = 0) -> Iterator[syntax.Line]:
+def lines_within(
+    line: syntax.CommandLine, depth: int = 0
+) -> Iterator[syntax.CommandLine]:
     """Yield a line, then the lines that it hands to other shells, outermost first."""
     yield line
     if depth >= SCRIPTS_MAX:

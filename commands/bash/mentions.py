@@ -59,7 +59,7 @@ class Mentions(NamedTuple):
     reads_lists: bool  # the named files may list further files, as for xargs
 
 
-def find_mentions(line: syntax.Line, variables: Mapping[str, str]) -> Mentions:
+def find_mentions(line: syntax.CommandLine, variables: Mapping[str, str]) -> Mentions:
     """Analyse a line. `variables` are those that the task is given."""
     reader = _MentionReader(variables)
     reader.read(line, [""], 0)
@@ -74,7 +74,7 @@ def fragments(text: str) -> list[str]:
     return [piece for piece in pieces if piece.strip("./") and piece != text]
 
 
-def _changing_variables(line: syntax.Line) -> set[str]:
+def _changing_variables(line: syntax.CommandLine) -> set[str]:
     """Return the variables that a loop may advance, as in i=$((i + 1)) or ((i++))."""
     names = set(line.counters)
     assigned: set[str] = set()
@@ -101,7 +101,9 @@ class _MentionReader:
         self._directories = [""]  # where the current command may be running
         self._earlier: list[str] = []  # where it runs if a cd was skipped or has failed
 
-    def read(self, line: syntax.Line, directories: list[str], depth: int) -> None:
+    def read(
+        self, line: syntax.CommandLine, directories: list[str], depth: int
+    ) -> None:
         """Read a line that starts in one of `directories`."""
         # For each subshell, the directories that cd has led to, the latest last.
         history: dict[tuple[int, ...], list[list[str]]] = {(): [directories]}

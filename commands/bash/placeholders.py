@@ -29,7 +29,13 @@ from typing import Callable, Mapping, Sequence
 
 from commands.bash import known_programs, syntax
 from commands.bash.repeated_words import NotRepeatable, find_repeated
-from commands.bash.scanner import FIRST_MARKER, MARKER, MARKERS_MAX, Quoting, Spot
+from commands.bash.scanner import (
+    FIRST_MARKER,
+    MARKER,
+    MARKERS_MAX,
+    PlaceholderMatch,
+    Quoting,
+)
 from records.compat import NamedTuple
 
 WORKSPACE = "LEORONIC_WORKSPACE"  # on the node, the absolute path of the workspace
@@ -62,7 +68,7 @@ def without_extension(value: str) -> str:
     return os.path.splitext(value)[0]
 
 
-class ValueSlot(NamedTuple):
+class ValuePlaceholder(NamedTuple):
     """What a placeholder stands for: a part of one column, or of all (None)."""
 
     part: str
@@ -94,16 +100,20 @@ class Fields(NamedTuple):
         key = "|".join([*map(re.escape, keys), ""])
         return r"\{(?:#|(?P<key>%s)(?P<part>\.|/|//|/\.|))\}" % key
 
-    def slot(self, found: re.Match[str]) -> ValueSlot:
+    def slot(self, found: re.Match[str]) -> ValuePlaceholder:
         """Return the meaning of a match of `pattern`."""
         if found[0] == "{#}":
-            return ValueSlot(NUMBER)
+            return ValuePlaceholder(NUMBER)
         key, part = found["key"], found["part"]
         if not key:
-            return ValueSlot(part)
-        return ValueSlot(part, self.names[key] if key in self.names else int(key) - 1)
+            return ValuePlaceholder(part)
+        return ValuePlaceholder(
+            part, self.names[key] if key in self.names else int(key) - 1
+        )
 
-    def texts(self, slot: ValueSlot, number: int, row: Sequence[str]) -> Sequence[str]:
+    def texts(
+        self, slot: ValuePlaceholder, number: int, row: Sequence[str]
+    ) -> Sequence[str]:
         """Return what a placeholder becomes: one text, or one for each column."""
         if slot.part == NUMBER:
             return [str(number)]
@@ -132,7 +142,7 @@ class _Hole(NamedTuple):
 
     before: str  # the command's text since the previous placeholder
     source: str
-    slot: ValueSlot
+    slot: ValuePlaceholder
     contexts: list[_Context]  # innermost shell first
     keeps_paths: bool  # an absolute path here must stay as it was typed
 
@@ -215,7 +225,10 @@ class Template:
                 "paths. Put it into a script"
             )
         by_marker = {chr(FIRST_MARKER + i): found for i, found in enumerate(matches)}
-        spots = {m.start(): Spot(m.end(), marker) for marker, m in by_marker.items()}
+        spots = {
+            m.start(): PlaceholderMatch(m.end(), marker)
+            for marker, m in by_marker.items()
+        }
         self.lines = list(known_programs.lines_within(syntax.parse(text, spots)))
         commands = [command for line in self.lines for command in line.commands]
         self._is_root_relative = not any(
@@ -231,12 +244,16 @@ class Template:
         self.polls_directory = any(
             by_marker[m][0][0] != "{" for each in polls for m in each
         )
-        self.slots: dict[str, ValueSlot] = {}  # by marker
+        self.slots: dict[str, ValuePlaceholder] = {}  # by marker
         self._holes: dict[str, _Hole] = {}  # likewise
         start = 0
         for marker in sorted(self.lines[0].places):
             found = by_marker[marker]
-            slot = self.fields.slot(found) if found[0][0] == "{" else ValueSlot(ROOT)
+            slot = (
+                self.fields.slot(found)
+                if found[0][0] == "{"
+                else ValuePlaceholder(ROOT)
+            )
             self.slots[marker] = slot
             before = text[start : found.start()]
             self._holes[marker] = _Hole(
@@ -350,7 +367,7 @@ def _markers_that_keep_paths(command: syntax.Command) -> list[str]:
     return kept
 
 
-def _contexts(lines: Sequence[syntax.Line]) -> dict[str, list[_Context]]:
+def _contexts(lines: Sequence[syntax.CommandLine]) -> dict[str, list[_Context]]:
     """Return the contexts of each marker, innermost first."""
     contexts: dict[str, list[_Context]] = {marker: [] for marker in lines[0].places}
     for line in lines:
@@ -377,7 +394,7 @@ def _compared_markers(command: syntax.Command) -> list[str]:
     return MARKER.findall("".join("".join(words[i - 1 : i + 2]) for i in indexes))
 
 
-def _context(line: syntax.Line, marker: str) -> _Context:
+def _context(line: syntax.CommandLine, marker: str) -> _Context:
     place = line.places.get(marker)
     if place is None:  # It follows a backslash.
         return _Context(Quoting.EVALUATED)

@@ -20,7 +20,9 @@ class NotRepeatable(ValueError):
     """A placeholder stands where only one value fits. The message says where."""
 
 
-def find_repeated(lines: Sequence[syntax.Line], plural: Collection[str]) -> set[str]:
+def find_repeated(
+    lines: Sequence[syntax.CommandLine], plural: Collection[str]
+) -> set[str]:
     """Return the words that have `plural` markers, as their own shell reads them.
 
     `lines` are a command and those within it, outermost first. In a returned word,
@@ -45,7 +47,7 @@ def find_repeated(lines: Sequence[syntax.Line], plural: Collection[str]) -> set[
     return words
 
 
-def _single_places(line: syntax.Line) -> Iterator[tuple[str, str]]:
+def _single_places(line: syntax.CommandLine) -> Iterator[tuple[str, str]]:
     """Yield the texts of a line that must not be repeated, and what they are."""
     for command in line.commands:
         for redirection in command.redirections:
@@ -63,7 +65,7 @@ def _single_places(line: syntax.Line) -> Iterator[tuple[str, str]]:
             yield script, "in the name of a script"
 
 
-def _word_around(line: syntax.Line, marker: str) -> str:
+def _word_around(line: syntax.CommandLine, marker: str) -> str:
     span = line.places[marker].argument
     if span is None:
         raise NotRepeatable("where bash takes a single word")

@@ -32,7 +32,7 @@ NESTING_MAX = 40  # levels of $( ) and the like; each costs a few Python frames
 
 _SPECIAL = re.compile(r"[\\*?\[\]{},$~]")
 # Plain text is read in one step. It ends at a quote, at an expansion, at a bracket that
-# may close one, and where a Spot can begin: at {, / or a marker.
+# may close one, and where a PlaceholderMatch can begin: at {, / or a marker.
 _ENDS_PLAIN = r"""'"\\$`(){}/\ud800-\udbff"""
 _PLAIN = re.compile(rf"(?:(?![?*+@!]\()[^{_ENDS_PLAIN} \t\n;&|<>])*")
 _PLAIN_QUOTED = re.compile(rf"[^{_ENDS_PLAIN}\[\]]*")
@@ -67,14 +67,14 @@ class Quoting(Enum):
     EVALUATED = "where bash would evaluate it"
 
 
-class Spot(NamedTuple):
+class PlaceholderMatch(NamedTuple):
     """Text that may be a placeholder: where it ends, and the marker to put for it."""
 
     end: int
     marker: str
 
 
-class Place(NamedTuple):
+class PlaceholderUse(NamedTuple):
     """A placeholder that the scanner came across."""
 
     start: int
@@ -104,11 +104,11 @@ def _either(name: str, default: str) -> str:
 class Scanner:
     """Reads words. A subclass reads the commands inside substitutions."""
 
-    def __init__(self, text: str, spots: Mapping[int, Spot]) -> None:
+    def __init__(self, text: str, spots: Mapping[int, PlaceholderMatch]) -> None:
         self.text = text
         self.position = 0
         self.end = len(text)  # is moved in while a part of the text is read
-        self.places: dict[str, Place] = {}  # by marker
+        self.places: dict[str, PlaceholderUse] = {}  # by marker
         self.is_complete = True
         self.variables_read: dict[str, None] = {}  # an ordered set
         self.counters: set[str] = set()  # variables that arithmetic assigns to
@@ -230,7 +230,7 @@ class Scanner:
             return ""
         if quoting is not Quoting.COMMENT:
             quoting = self._evaluated or quoting
-        place = Place(self.position, spot.end, quoting, self._in_backquotes)
+        place = PlaceholderUse(self.position, spot.end, quoting, self._in_backquotes)
         self.places[spot.marker] = place
         self.position = spot.end
         return spot.marker

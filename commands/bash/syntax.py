@@ -11,11 +11,17 @@ import re
 from functools import lru_cache
 from typing import Mapping
 
-from commands.bash.scanner import Place, Quoting, Scanner, Spot, TooDeep
+from commands.bash.scanner import (
+    PlaceholderMatch,
+    PlaceholderUse,
+    Quoting,
+    Scanner,
+    TooDeep,
+)
 from commands.bash.words import literal, without_wildcards
 from records.compat import NamedTuple
 
-SHARED_CHARS_MAX = 1000  # of a line that is kept parsed; nobody modifies a Line
+SHARED_CHARS_MAX = 1000  # of a line that is kept parsed; nobody modifies a CommandLine
 _BLANKS = re.compile(r"(?:[ \t]|\\\n)+")
 _REDIRECTION = re.compile(r"&>>?|[0-9]{0,4}(?:<<<|<<-?|<[&>]|>[>&|]|[<>](?!\())")
 _OPERATOR = re.compile(r";;&?|;&|&&|\|[|&]?|[;&]")
@@ -69,12 +75,12 @@ class Command:
         return not (self.words or self.assignments or self.redirections)
 
 
-class Line(NamedTuple):
+class CommandLine(NamedTuple):
     """A parsed command line."""
 
     text: str
     commands: list[Command]
-    places: Mapping[str, Place]  # by marker
+    places: Mapping[str, PlaceholderUse]  # by marker
     delimiters: list[str]  # of the here-documents whose text is not expanded
     is_complete: bool  # False if a quote or bracket is left open
     variables_read: list[str]
@@ -92,7 +98,9 @@ class _Document(NamedTuple):
     strips_tabs: bool
 
 
-def parse(text: str, spots: Mapping[int, Spot] | None = None) -> Line:
+def parse(
+    text: str, spots: Mapping[int, PlaceholderMatch] | None = None
+) -> CommandLine:
     """Parse a command line. `spots` maps offsets to possible placeholders."""
     if not spots and len(text) <= SHARED_CHARS_MAX:
         return _parse_short(text)
@@ -100,17 +108,17 @@ def parse(text: str, spots: Mapping[int, Spot] | None = None) -> Line:
 
 
 @lru_cache(maxsize=4)  # A call has its line read for several purposes.
-def _parse_short(text: str) -> Line:
+def _parse_short(text: str) -> CommandLine:
     return _parse(text, {})
 
 
-def _parse(text: str, spots: Mapping[int, Spot]) -> Line:
+def _parse(text: str, spots: Mapping[int, PlaceholderMatch]) -> CommandLine:
     parser = _Parser(text, spots)
     try:
         parser.read_list("")
     except TooDeep:
         parser.is_complete = False
-    return Line(
+    return CommandLine(
         text,
         parser.commands,
         parser.places,
@@ -124,7 +132,7 @@ def _parse(text: str, spots: Mapping[int, Spot]) -> Line:
 
 
 class _Parser(Scanner):
-    def __init__(self, text: str, spots: Mapping[int, Spot]) -> None:
+    def __init__(self, text: str, spots: Mapping[int, PlaceholderMatch]) -> None:
         super().__init__(text, spots)
         self.commands: list[Command] = []
         self.delimiters: list[str] = []

@@ -12,7 +12,7 @@ from commands.boot import base_system, disk_image
 from commands.boot.cluster_access import TAG, cluster_settings
 from commands.port.errors import Refused, UsageError
 from commands.port.wording import listed, quoted
-from commands.programs import client
+from commands.setup import client
 from node import program
 from node.config.cookie import COOKIE_NAME, find_cookie, make_cookie
 from node.config.node_settings import Settings

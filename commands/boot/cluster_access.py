@@ -12,7 +12,7 @@ from contextlib import closing
 from pathlib import Path
 
 from commands.port.errors import Unreachable
-from commands.programs import client
+from commands.setup import client
 from node import program
 from node.config.node_settings import Settings, read_settings
 from node.links import beacons

@@ -16,8 +16,8 @@ from commands.port.wording import counted, listed
 from net import Mismatch
 from node.config.homes import CARDS
 from node.disk import free_bytes
+from node.kernel.resources import read_numbers
 from node.links import beacons
-from node.running.resources import read_numbers
 from node.terminal import printable
 from records.compat import NamedTuple
 from records.units import format_size

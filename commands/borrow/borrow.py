@@ -16,7 +16,7 @@ from commands.borrow.slurm import Slurm
 from commands.borrow.ssh_master import Disconnected, NoRoute, SiteError
 from commands.port.errors import Refused, Unreachable
 from commands.port.wording import counted
-from commands.programs import client
+from commands.setup import client
 from node.terminal import say
 
 STEP_S = 1.0  # between two looks at our own queue

@@ -17,7 +17,7 @@ from typing import AbstractSet
 
 import net
 from commands.borrow.guard import Guard, Verdict
-from commands.borrow.policy import Sightings
+from commands.borrow.policy import SeenPilots
 from node.config.cookie import find_cookie
 from node.errors import Misuse
 from node.loop import Loop
@@ -85,12 +85,12 @@ class Gateway:
             threading.Thread(target=self._loop.run, daemon=True).start()
         return int(self._listener.getsockname()[1])
 
-    def sightings(self) -> Sightings:
+    def sightings(self) -> SeenPilots:
         """Return the jobs whose pilots have arrived, and those that were given work."""
         # A pilot that is just connecting has not named its job yet.
         guards = [guard for guard in list(self._guards.values()) if guard.job]
         worked = {guard.job for guard in guards if guard.has_worked}
-        return Sightings({guard.job for guard in guards}, worked)
+        return SeenPilots({guard.job for guard in guards}, worked)
 
     def forget(self, jobs: AbstractSet[str]) -> None:
         """Drop what is known about the pilots of jobs that have ended."""
@@ -190,7 +190,7 @@ class Gateway:
         del self._pairs[other]
         if not other.node:
             other.close()
-        elif link.ended is net.End.STOPPING:
+        elif link.ended is net.LinkEnd.STOPPING:
             other.send("BYE", {"why": "stopping"})
         else:  # After "closing", the comrade waits before it counts the runs as lost.
             other.bye()

@@ -32,7 +32,7 @@ class BorrowStep(NamedTuple):
     why_none: str = ""  # if no pilot is submitted
 
 
-class Sightings(NamedTuple):
+class SeenPilots(NamedTuple):
     """What the gateway has seen of pilots, by job id."""
 
     arrived: AbstractSet[str]
@@ -58,7 +58,7 @@ class Pilots:
         self._cancelled.update(jobs)
 
     def on_listing(
-        self, states: Mapping[str, str], seen: Sightings, demand: Demand
+        self, states: Mapping[str, str], seen: SeenPilots, demand: Demand
     ) -> list[str]:
         """Take Slurm's list of jobs, and return those that have ended since."""
         ended = [job for job in self.states if job not in states]
@@ -81,7 +81,7 @@ class Pilots:
             return f"{self.never_worked} pilots in a row could run none of the tasks"
         return ""
 
-    def plan(self, demand: Demand, seen: Sightings) -> BorrowStep:
+    def plan(self, demand: Demand, seen: SeenPilots) -> BorrowStep:
         """Ask for as many pilots as the waiting tasks would fill, within the limit."""
         if not demand.tasks:
             pending = [job for job, state in self.states.items() if state == PENDING]

@@ -14,7 +14,7 @@ from __future__ import annotations
 import shlex
 from typing import Iterable
 
-from commands.programs.ssh import END, Answer, answering
+from commands.setup.ssh import END, Answer, answering
 
 STARTED, SUCCEEDED = "setup", "ready"  # kinds of answer
 

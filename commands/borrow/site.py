@@ -25,7 +25,7 @@ from typing import IO, Sequence
 
 from commands.borrow import setup
 from commands.borrow.ssh_master import Disconnected, SiteError, SshMaster
-from commands.programs import ssh
+from commands.setup import ssh
 from node import program
 from node.terminal import MESSAGE_MARK
 from records.checks import Parser, T, flag, mapping, string

@@ -16,7 +16,7 @@ import time
 from contextlib import suppress
 from typing import Sequence
 
-from commands.programs import ssh
+from commands.setup import ssh
 
 MASTER_OPTIONS = (
     *("-N", "-f", "-oControlMaster=yes"),  # It uses none of sshd's MaxSessions.

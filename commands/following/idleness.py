@@ -33,7 +33,7 @@ _PRESENT = {
 }
 
 
-class Excuse(NamedTuple):
+class IdleReason(NamedTuple):
     """What follows the name of an idle machine, in full and where room is short."""
 
     full: str
@@ -46,17 +46,17 @@ class Excuse(NamedTuple):
         return f"idle: it {_PRESENT.get(past, '')}{self.full[len(past) :]}"
 
 
-BUSY = Excuse("was busy with other work", "busy")
-DRAINED = Excuse("was drained", "drained")
-FAILED = Excuse("had only failed attempts", "failed")
-FETCHING = Excuse("was still fetching", "fetching")
-LATER = Excuse("would have finished later", "not needed")  # It may be just as fast.
-LOST = Excuse("was not connected", "offline")
-OUTRUN = Excuse("was overtaken", "overtaken")
-PAUSED = Excuse("was paused", "paused")
-SLOWER = Excuse("is slower", "slower")
-SPARE = Excuse("was not needed", "not needed")
-UNKNOWN = Excuse("got no task", "idle")
+BUSY = IdleReason("was busy with other work", "busy")
+DRAINED = IdleReason("was drained", "drained")
+FAILED = IdleReason("had only failed attempts", "failed")
+FETCHING = IdleReason("was still fetching", "fetching")
+LATER = IdleReason("would have finished later", "not needed")  # It may be just as fast.
+LOST = IdleReason("was not connected", "offline")
+OUTRUN = IdleReason("was overtaken", "overtaken")
+PAUSED = IdleReason("was paused", "paused")
+SLOWER = IdleReason("is slower", "slower")
+SPARE = IdleReason("was not needed", "not needed")
+UNKNOWN = IdleReason("got no task", "idle")
 
 
 class Idleness:
@@ -68,9 +68,9 @@ class Idleness:
         # A stack, from whose top the tasks that have started are removed.
         self._waiting = [live[key] for key in keys if key in live]
         self._has_seen_all = len(self._waiting) == len(keys)
-        self._of_runs: dict[str, Excuse] = {}
-        self._seconds: dict[str, dict[Excuse, float]] = {}
-        self._current: dict[str, Excuse] = {}  # while a task waits
+        self._of_runs: dict[str, IdleReason] = {}
+        self._seconds: dict[str, dict[IdleReason, float]] = {}
+        self._current: dict[str, IdleReason] = {}  # while a task waits
         self._watched_at = core.now
 
     def note(self, record: Record) -> None:
@@ -83,8 +83,8 @@ class Idleness:
     def watch(self) -> None:
         """Note what keeps each machine from the job now."""
         core, waiting = self._core, self._waiting
-        for name, excuse in self._current.items():
-            self._seconds[name][excuse] += core.now - self._watched_at
+        for name, idle_reason in self._current.items():
+            self._seconds[name][idle_reason] += core.now - self._watched_at
         self._current, self._watched_at = {}, core.now
         while len(waiting) > 1 and (
             waiting[-1].state is not State.WAITING or waiting[-1].living()
@@ -97,40 +97,42 @@ class Idleness:
         core = self._core
         for worker in core.scheduler.workers.values():
             pairing = Pairing(core.scheduler, worker, record, core.now)
-            excuse = _exclusion(core, pairing) or _delay(pairing)
-            if excuse:
-                self._seconds.setdefault(worker.name, {}).setdefault(excuse, 0.0)
+            idle_reason = _exclusion(core, pairing) or _delay(pairing)
+            if idle_reason:
+                self._seconds.setdefault(worker.name, {}).setdefault(idle_reason, 0.0)
                 if record.line:
-                    self._current[worker.name] = excuse
+                    self._current[worker.name] = idle_reason
 
-    def explain(self, record: Record, active: set[str]) -> dict[Excuse, list[str]]:
+    def explain(self, record: Record, active: set[str]) -> dict[IdleReason, list[str]]:
         """Group all but the `active` machines by excuse, given a task of the job."""
         core = self._core
         self.watch()
-        excuses = {
+        idle_reasons = {
             name: LOST
             for node_id, name in core.members.names().items()
             if node_state(core, node_id) in ("lost", "suspect")
         }
         for worker in core.scheduler.workers.values():
             pairing = Pairing(core.scheduler, worker, record, core.now)
-            excuse = _exclusion(core, pairing) or self._in_hindsight(pairing, active)
-            excuses[worker.name] = excuse
+            idle_reason = _exclusion(core, pairing) or self._in_hindsight(
+                pairing, active
+            )
+            idle_reasons[worker.name] = idle_reason
         for name, seconds in self._seconds.items():
-            excuses[name] = max(seconds, key=seconds.__getitem__)
-        groups: dict[Excuse, list[str]] = {}
-        for name, excuse in sorted({**excuses, **self._of_runs}.items()):
+            idle_reasons[name] = max(seconds, key=seconds.__getitem__)
+        groups: dict[IdleReason, list[str]] = {}
+        for name, idle_reason in sorted({**idle_reasons, **self._of_runs}.items()):
             if name and name not in active:
-                groups.setdefault(excuse, []).append(name)
+                groups.setdefault(idle_reason, []).append(name)
         return groups
 
-    def _in_hindsight(self, pairing: Pairing, active: set[str]) -> Excuse:
+    def _in_hindsight(self, pairing: Pairing, active: set[str]) -> IdleReason:
         """Say what is known of a machine for which no obstacle was seen."""
         scheduler, worker, now = self._core.scheduler, pairing.worker, pairing.now
         for text in eligibility.requirements_for(pairing):
             if text not in worker.meets:  # A node remembers only what it has.
                 doubt = "may lack " + shown_requirement(text)
-                return Excuse(doubt, doubt)
+                return IdleReason(doubt, doubt)
         if self._has_seen_all:
             return SPARE
         others = (other for other in scheduler.workers.values() if other.name in active)
@@ -139,7 +141,7 @@ class Idleness:
         return SLOWER if is_slower else UNKNOWN
 
 
-def excuses_now(core: Core) -> dict[str, Excuse]:
+def idle_reasons_now(core: Core) -> dict[str, IdleReason]:
     """Say by node id why the ready machines without a task have none, if work is left.
 
     One task stands for each of the oldest jobs: one that could start, if there is one.
@@ -149,32 +151,32 @@ def excuses_now(core: Core) -> dict[str, Excuse]:
         if record.line or record.label not in examples:
             examples[record.label] = record
     tasks = sorted(examples.values(), key=lambda record: not record.line)[:JOBS_MAX]
-    excuses = {}
+    idle_reasons = {}
     for worker in core.scheduler.workers.values() if tasks else ():
         is_ready = node_state(core, worker.node_id) == "ready"
         if is_ready and not (worker.runs.each() or fetches.is_fetching(worker)):
             pairings = (Pairing(core.scheduler, worker, x, core.now) for x in tasks)
             found = (_exclusion(core, each) or _delay(each) for each in pairings)
-            excuses[worker.node_id] = next(filter(None, found), SPARE)
-    return excuses
+            idle_reasons[worker.node_id] = next(filter(None, found), SPARE)
+    return idle_reasons
 
 
-def _lacks(what: list[str]) -> Excuse:
-    return Excuse("lacks " + ", ".join(what), "lacks " + what[0])
+def _lacks(what: list[str]) -> IdleReason:
+    return IdleReason("lacks " + ", ".join(what), "lacks " + what[0])
 
 
-def _unable(why: str) -> Excuse:
-    return Excuse(f"could not run it ({why})", "could not run it")
+def _unable(why: str) -> IdleReason:
+    return IdleReason(f"could not run it ({why})", "could not run it")
 
 
-def _fate(record: Record, run: Run) -> Excuse:
+def _fate(record: Record, run: Run) -> IdleReason:
     """Say why a run did not count."""
     if run.evidence.lack:
         return _lacks([run.evidence.lack])
     if run.evidence.void:
         return _unable(run.evidence.void)
     if record.state is State.DELETED:
-        return Excuse("was stopped", "stopped")
+        return IdleReason("was stopped", "stopped")
     if was_returned(run, CauseKind.TAKEN_BACK):
         return FETCHING
     if run.phase is Phase.LOST:
@@ -182,17 +184,17 @@ def _fate(record: Record, run: Run) -> Excuse:
     if run.phase is Phase.ENDED and not run.is_good:
         return FAILED
     if "why" in run.detail and not record.is_raced:
-        return Excuse(f"returned a task ({run.detail['why']})", "returned a task")
+        return IdleReason(f"returned a task ({run.detail['why']})", "returned a task")
     return OUTRUN
 
 
-def _exclusion(core: Core, pairing: Pairing) -> Excuse | None:
+def _exclusion(core: Core, pairing: Pairing) -> IdleReason | None:
     """Say why a machine would not get a task even if it were idle and fast."""
     worker, rule = pairing.worker, pairing.first_against(eligibility.FIT)
     if worker.paused or worker.draining:
         return PAUSED if worker.paused else DRAINED
     if worker.stuck:
-        return Excuse(f"was stuck ({worker.stuck})", "stuck")
+        return IdleReason(f"was stuck ({worker.stuck})", "stuck")
     if rule is None:
         return None
     if rule is eligibility.REQUIREMENTS:
@@ -205,20 +207,20 @@ def _exclusion(core: Core, pairing: Pairing) -> Excuse | None:
     return _objection(core, pairing, rule)
 
 
-def _objection(core: Core, pairing: Pairing, rule: Rule) -> Excuse:
+def _objection(core: Core, pairing: Pairing, rule: Rule) -> IdleReason:
     text = reasons.shown_objection(core, rule.explain(pairing)[0])
     submitter = pairing.needs.submitter or Submitter()
     if rule is eligibility.UNSEEN_FILES and not submitter.server:
-        return Excuse(f"lacks your files ({text})", "lacks your files")
+        return IdleReason(f"lacks your files ({text})", "lacks your files")
     # A pool adds conditions that its user has not given.
     if rule is eligibility.CONDITIONS and not submitter.is_pool:
-        return Excuse(f"was ruled out ({text})", "ruled out")
+        return IdleReason(f"was ruled out ({text})", "ruled out")
     if text.startswith(_IT_LACKS):
         return _lacks([text[len(_IT_LACKS) :]])
     return _unable(text)
 
 
-def _delay(pairing: Pairing) -> Excuse | None:
+def _delay(pairing: Pairing) -> IdleReason | None:
     """Say why a suitable machine does not get a task that is ready to start."""
     worker, record = pairing.worker, pairing.record
     if not record.line or not pairing.passes((*eligibility.PACING, eligibility.LOOKUP)):
@@ -230,10 +232,10 @@ def _delay(pairing: Pairing) -> Excuse | None:
     if eligibility.SPEED.forbids(pairing):
         return LATER
     if eligibility.PROGRAMS.forbids(pairing):
-        return Excuse("did not have the programs yet", "had no programs")
+        return IdleReason("did not have the programs yet", "had no programs")
     if eligibility.INPUTS.forbids(pairing):
-        return Excuse("did not have the inputs yet", "had no inputs")
+        return IdleReason("did not have the inputs yet", "had no inputs")
     rule = pairing.first_against((*eligibility.HISTORY, *eligibility.FAVOUR))
     if rule is None:  # It is about to get a task.
         return None
-    return Excuse(f"was held back ({rule.explain(pairing)[0]})", "held back")
+    return IdleReason(f"was held back ({rule.explain(pairing)[0]})", "held back")

@@ -18,7 +18,7 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Callable, Sequence, Tuple
 
 from cluster.scheduling.verdicts import QUICK_S
-from cluster.working.rivalry import unwanted
+from cluster.working.rival_runs import unwanted
 from commands.following import gaps
 from commands.following.gaps import OutputUnavailable
 from commands.following.lookup import title

@@ -119,20 +119,20 @@ class Progress:
 
     def _advice(self, unfinished: list[Record]) -> str:
         """Say whether the caller's machine may be switched off, if there are others."""
-        from cluster.departure import Departure, Leave
+        from cluster.departure import Departure, PowerOffAnswer
 
         call = self._call
         self._departure = self._departure or Departure(call.core, own_writer(call))
         leave = self._departure.decide(unfinished)
-        if leave is Leave.ALONE:
+        if leave is PowerOffAnswer.ALONE:
             return ""
-        if leave is Leave.NO_ROOM:
+        if leave is PowerOffAnswer.NO_ROOM:
             return f"{MUST_STAY}; others have no room"
-        if leave is Leave.NO or call.bookmark.is_tied:
+        if leave is PowerOffAnswer.NO or call.bookmark.is_tied:
             return MUST_STAY
-        if leave is Leave.NOT_YET:
+        if leave is PowerOffAnswer.NOT_YET:
             return MUST_STAY_FOR_NOW
-        advice = MAY_LEAVE if leave is Leave.YES else MAY_MOSTLY_LEAVE
+        advice = MAY_LEAVE if leave is PowerOffAnswer.YES else MAY_MOSTLY_LEAVE
         return TO_DISKLESS[advice] if self._departure.relies_on_diskless else advice
 
     def _line(self, left: list[Record], is_running: bool) -> str:
@@ -223,7 +223,7 @@ class Progress:
 
 async def reason_to_stay(call: Call, job: str, tasks: TaskList) -> str:
     """Say why the progress line of a job asks to keep this machine on, or return ""."""
-    from cluster.departure import Departure, Leave
+    from cluster.departure import Departure, PowerOffAnswer
 
     core = call.core
     if not any(is_open(core, key) for key in tasks.keys):
@@ -232,7 +232,7 @@ async def reason_to_stay(call: Call, job: str, tasks: TaskList) -> str:
     while departure.learn(job) and core.now < deadline:
         await call.checkpoint()
     leave = departure.decide(x for x in awaited(core, tasks) if is_open(core, x.key))
-    advice = MUST_STAY_FOR_NOW if leave is Leave.NOT_YET else MUST_STAY
+    advice = MUST_STAY_FOR_NOW if leave is PowerOffAnswer.NOT_YET else MUST_STAY
     return departure.why and f"{advice}: {departure.why}"
 
 

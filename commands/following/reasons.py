@@ -391,8 +391,8 @@ def _cluster_checks(core: Core, record: Record) -> Iterator[Requirement]:
         yield Requirement("FILES", False, text)
     missing_software = unequipped(core, record)
     if missing_software:
-        standing = core.scheduler.verdicts.standing(record)
-        needs_caller = standing.has_missed or ELSEWHERE in standing.avoided
+        restrictions = core.scheduler.verdicts.restrictions(record)
+        needs_caller = restrictions.has_missed or ELSEWHERE in restrictions.avoided
         pairings = [_pairing(core, w, record) for w in core.scheduler.workers.values()]
         needs_caller |= any(map(UNSEEN_FILES.forbids, pairings))
         subject = CALLER if needs_caller else "programs"
@@ -408,7 +408,7 @@ def _cluster_checks(core: Core, record: Record) -> Iterator[Requirement]:
 def unequipped(core: Core, record: Record) -> str:
     """Say why none of the nodes that take tasks has a task's software, or return ""."""
     submitter = record.needs.submitter
-    if submitter is None or core.scheduler.verdicts.standing(record).check:
+    if submitter is None or core.scheduler.verdicts.restrictions(record).check:
         return ""
     machines: dict[str, list[str]] = {}  # by what the rules say about them
     home = f"{record.adder}, where it was added, is not connected"

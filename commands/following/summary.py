@@ -13,7 +13,7 @@ from itertools import product
 from typing import Iterable, Iterator, Mapping
 
 from commands.following import lookup, reasons
-from commands.following.idleness import Excuse, Idleness
+from commands.following.idleness import Idleness, IdleReason
 from commands.following.task_list import TaskList
 from commands.port.call import MESSAGE_PREFIX, Call
 from commands.port.columns import cut, width_of
@@ -131,7 +131,10 @@ class JobShares:
 
 
 def fitted(
-    head: str, shares: Mapping[str, int], idle: Mapping[Excuse, list[str]], width: int
+    head: str,
+    shares: Mapping[str, int],
+    idle: Mapping[IdleReason, list[str]],
+    width: int,
 ) -> str:
     """Return the most detailed summary that fits a width."""
     for wording in _wordings(shares, idle):
@@ -142,7 +145,7 @@ def fitted(
 
 
 def _wordings(
-    shares: Mapping[str, int], idle: Mapping[Excuse, list[str]]
+    shares: Mapping[str, int], idle: Mapping[IdleReason, list[str]]
 ) -> Iterator[str]:
     """Yield the rest of the line, with less and less detail."""
     *named, nameless = _shares(shares)
@@ -168,8 +171,12 @@ def _shares(shares: Mapping[str, int]) -> Iterator[str]:
     yield " on " + counted(len(ranked), "machine")
 
 
-def _clause(excuse: Excuse, names: list[str], names_max: int, is_brief: bool) -> str:
-    verb, blank, rest = (excuse.brief if is_brief else excuse.full).partition(" ")
+def _clause(
+    idle_reason: IdleReason, names: list[str], names_max: int, is_brief: bool
+) -> str:
+    verb, blank, rest = (idle_reason.brief if is_brief else idle_reason.full).partition(
+        " "
+    )
     who = ", ".join(names)
     if len(names) > names_max:
         who = str(len(names)) if is_brief else counted(len(names), "machine")

@@ -50,7 +50,7 @@ from leoronic.inputs.tree import Outside, Tree, view_root
 from node.disk import has_exact_times
 from node.software.job_setting import OF_ONE_MACHINE
 from node.software.probing import ENVIRONMENT_MARKS, find_program
-from node.view.indexing import VIEWLESS_ENTRIES_MAX, Claims
+from node.view.caller.indexing import VIEWLESS_ENTRIES_MAX, Claims
 from node.workspace.snapshot import Inputs, Snapshot
 from records.compat import NamedTuple
 from records.needs import File, Layer

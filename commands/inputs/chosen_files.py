@@ -7,7 +7,6 @@ from typing import Sequence
 
 from commands.inputs import choosing
 from commands.inputs.choosing import ChosenInputs, InputRequest
-from commands.inputs.staged_inputs import store_staged
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.software.survey import Survey, parse_survey
@@ -19,10 +18,15 @@ class InputReading:
 
     reply: ChosenInputs  # once `begin` has returned
 
-    def __init__(self, call: Call, node: str, request: InputRequest) -> None:
+    def __init__(
+        self,
+        call: Call,
+        node: str,
+        request: InputRequest,
+        choose: remote_work.RemoteGenerator = choosing.choose_in_batches,
+    ) -> None:
         self._call, self._node = call, node
-        generator = store_staged if request.staged else choosing.choose_in_batches
-        self._replies = remote_work.Replies(call, node, generator, request)
+        self._replies = remote_work.Replies(call, node, choose, request)
 
     async def survey(self) -> Survey:
         """Wait for the look at the caller's software, if the request has a shell."""

@@ -15,9 +15,9 @@ from commands.inputs.nested_calls import inherited
 from commands.port.remote_work import Json, WorkSite
 from commands.software.survey import Survey, keep_profile
 from leoronic.inputs.tree import Tree, as_task_sees, view_root
+from node.view.caller.indexing import Claims, make_index
+from node.view.caller.kept_versions import FetchNotes
 from node.view.directory_index import pack_index
-from node.view.indexing import Claims, make_index
-from node.view.kept_versions import FetchNotes
 from node.workspace.run_directory import POOL_COPIES
 from records.submitter import DIRECTORY_NAME
 

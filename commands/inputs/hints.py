@@ -34,7 +34,7 @@ MAY_BE_WRONG = "the result may be wrong: "
 WORDS_TRIED_MAX = 200  # of the last error messages of failed tasks
 
 
-class Complaints:
+class MissingFileErrors:
     """The lines of tasks' stderr which say that a file or a command is missing."""
 
     def __init__(self) -> None:
@@ -47,7 +47,9 @@ class Complaints:
             self.lines += (os.fsdecode(line[:COMPLAINT_BYTES_MAX]) for line in lines)
 
 
-async def success_hint(call: Call, reply: ChosenInputs, complaints: Complaints) -> str:
+async def success_hint(
+    call: Call, reply: ChosenInputs, complaints: MissingFileErrors
+) -> str:
     """Return what to add if tasks succeeded although they missed a file, or ''.
 
     A pipeline such as `cat "$f" | wc -l` does that.
@@ -58,7 +60,7 @@ async def success_hint(call: Call, reply: ChosenInputs, complaints: Complaints) 
 
 
 async def program_hint(
-    call: Call, shell: Shell | None, record: Record, complaints: Complaints
+    call: Call, shell: Shell | None, record: Record, complaints: MissingFileErrors
 ) -> str:
     """Return a warning if a task for one machine missed a program that is here."""
     submitter, errors = record.needs.submitter, "\n".join(complaints.lines)

@@ -12,7 +12,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Iterable, Iterator
 
-from node.running.resources import read_kernel_file
+from node.kernel.resources import read_kernel_file
 
 WORDS_MAX = 2000  # that are tried as the names of locked files
 FIRST_USERS_PORT = 1024

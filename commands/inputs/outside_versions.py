@@ -25,9 +25,9 @@ from commands.software import code_variables
 from leoronic.inputs.tree import TRANSIENT, Tree
 from node.software import probing
 from node.view import entries, places
-from node.view.added_names import AddedNames, NamesByFolder
-from node.view.exposure import is_wide
-from node.view.kept_versions import FetchNotes
+from node.view.caller.added_names import AddedNames, NamesByFolder
+from node.view.caller.exposure import is_wide
+from node.view.caller.kept_versions import FetchNotes
 from records.compat import NamedTuple
 
 WALKED_MAX = 20_000  # entries of folders, for one call
@@ -53,7 +53,7 @@ class SpelledPaths(NamedTuple):
         return list(dict.fromkeys([*self.programs, *self.shared, *own, *self.in_code]))
 
 
-class Fate(IntEnum):
+class ChangeKind(IntEnum):
     """What has happened to a file since an add."""
 
     NEW = 0
@@ -65,7 +65,7 @@ class OutsideChange(NamedTuple):
     """A file that differs from its version at an add."""
 
     path: str
-    fate: Fate
+    fate: ChangeKind
     at: float  # when its status, or else that of a folder above it, last changed
 
 
@@ -241,15 +241,17 @@ def _changes(
     for path, status in now.items():
         if before is not None and path in before:
             if before[path] != _version(status):
-                yield OutsideChange(path, Fate.REWRITTEN, status.st_ctime)
+                yield OutsideChange(path, ChangeKind.REWRITTEN, status.st_ctime)
         elif status.st_ctime_ns > listed_us * 1000:
-            fate = Fate.REWRITTEN if before is None else Fate.NEW
+            fate = ChangeKind.REWRITTEN if before is None else ChangeKind.NEW
             yield OutsideChange(path, fate, status.st_ctime)
         elif before is not None and CUT_SHORT not in before:  # Its folder was moved in.
-            yield OutsideChange(path, Fate.NEW, _folder_change(path, listed_us))
+            yield OutsideChange(path, ChangeKind.NEW, _folder_change(path, listed_us))
     for path in before or ():
         if path != CUT_SHORT and path not in now and not os.path.isfile(path):
-            yield OutsideChange(path, Fate.REMOVED, _folder_change(path, listed_us))
+            yield OutsideChange(
+                path, ChangeKind.REMOVED, _folder_change(path, listed_us)
+            )
 
 
 def _folder_change(path: str, listed_us: int) -> float:

@@ -18,7 +18,7 @@ from records.submitter import DIRECTORY_NAME
 if TYPE_CHECKING:
     from cluster.core import Core
     from commands.port.call import CallContext
-    from node.view.kept_versions import Span
+    from node.view.caller.kept_versions import Span
     from taskqueue import Queue
 
 ANSWER_S = 30.0  # A sweep looks at every kept file.

@@ -12,8 +12,8 @@ from commands.port.errors import Refused
 from commands.port.wording import quoted
 from net import Fields
 from node.config import node_settings, setting_slips
+from node.kernel import resources
 from node.links.services import Service
-from node.running import resources
 from records.lease import is_borrowed
 
 

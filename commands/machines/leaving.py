@@ -1,6 +1,6 @@
 """The control port's half of `leoronic leave`: take over from a node, and forget it.
 
-Only commands/programs/leave.py calls these verbs.
+Only commands/setup/leave.py calls these verbs.
 """
 
 from __future__ import annotations
@@ -92,7 +92,9 @@ async def _copy(call: Call, node: str) -> None:
         await call.checkpoint()
     for (size, digest), is_input in wanted.items():
         holders = (each for each in core.holders(digest) if each != node)
-        if digest in core.stock.files or any(map(core.members.is_keeper, holders)):
+        if digest in core.local_contents.files or any(
+            map(core.members.is_keeper, holders)
+        ):
             continue
         found = await role.files.find(digest, size, node, is_input)
         if is_input:

@@ -20,7 +20,7 @@ from commands.port.wording import quoted
 from node.links.services import Service
 from node.terminal import printable
 from node.view.abilities import NO_OVERLAY
-from node.wire import Why
+from node.wire import LinkProblem
 from records.compat import TypedDict
 from records.lease import is_borrowed
 from records.units import format_size
@@ -101,7 +101,7 @@ async def nodes(call: Call) -> None:
         for row in node_rows(call.core).values():
             if row["state"] == "paused":
                 call.err(f"{row['name']} is paused: {row['paused']}")
-    strangers = cast(Mapping[str, Why], call.role.health()["strange"])
+    strangers = cast(Mapping[str, LinkProblem], call.role.health()["strange"])
     for address, why in strangers.items():
         call.err(f"{address} is not a node of this cluster: {why}")
 

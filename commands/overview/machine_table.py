@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 HEADINGS = ("MACHINE", "CORES", "MEMORY", "NOW")
 ABSENT = ("suspect", "lost")
 NAME_COLUMNS_MIN, NAME_COLUMNS_MAX = 8, 24
-EXCUSE_COLUMNS_MAX = 24  # in the grid
+REASON_COLUMNS_MAX = 24  # in the grid
 
 
 class MachineTable:
@@ -33,7 +33,7 @@ class MachineTable:
         workers = filter(fetches.is_fetching, core.scheduler.workers.values())
         self._fetchers = {worker.node_id: worker for worker in workers}
         self._names = ShortNames(printable(row["name"]) for row in self._rows.values())
-        self._excuses = idleness.excuses_now(core)
+        self._idle_reasons = idleness.idle_reasons_now(core)
 
     def summary(self) -> str:
         """Return "5 of 6 cores busy; 4 machines (1 lost)"."""
@@ -70,8 +70,8 @@ class MachineTable:
         unusual = state if state != "ready" else ""
         now = "; ".join(filter(None, [unusual, fetching, doing]))
         free = format_size(row["memory_free"]) + " free"
-        excuse = self._excuses.get(node_id)
-        now = now or (excuse.in_present if excuse else "idle")
+        idle_reason = self._idle_reasons.get(node_id)
+        now = now or (idle_reason.in_present if idle_reason else "idle")
         return [name, _busy(row), free, printable(now)]
 
     def _brief_state(self, node_id: str, row: NodeRow) -> str:
@@ -84,8 +84,8 @@ class MachineTable:
         """Put several machines on each line. Names are cut before any is left out."""
         states = {i: self._brief_state(i, row) for i, row in self._rows.items()}
         reasons = {
-            node_id: cut(printable(excuse.brief), EXCUSE_COLUMNS_MAX)
-            for node_id, excuse in self._excuses.items()
+            node_id: cut(printable(idle_reason.brief), REASON_COLUMNS_MAX)
+            for node_id, idle_reason in self._idle_reasons.items()
         }
         lines = self._grid(list({**states, **reasons}.values()), len(states))
         return lines if len(lines) <= room else self._grid(list(states.values()), room)

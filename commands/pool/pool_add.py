@@ -10,13 +10,16 @@ import hashlib
 from typing import TYPE_CHECKING, Iterable
 
 from commands.adding.enqueue import add_to_queue
+from commands.adding.options import Options
 from commands.following import lookup, reasons
 from commands.following.printing import STDOUT, print_so_far
 from commands.following.task_list import TaskList
+from commands.inputs.choosing import choose_in_batches
 from commands.pool.pool_terms import in_pools_terms
+from commands.pool.staged_inputs import store_staged
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import IdTaken, Refused, invalid_argument, parse_seconds
-from commands.submit.steps import make_tasks
+from commands.submit import building, values
 from commands.tasks import wait
 from conditions import ConditionKind
 from node.futures import NEVER
@@ -38,7 +41,7 @@ async def submit(call: Call) -> None:
     Like leoronic_map, without waiting. With --ids each value is also its task's id,
     and a task that exists is not added again.
     """
-    await _add_missing(call, await make_tasks(call))
+    await _add_missing(call, await _make_tasks(call))
 
 
 async def pool_add(call: Call) -> None:
@@ -48,12 +51,30 @@ async def pool_add(call: Call) -> None:
     must end with the value.
     """
     tasks = []
-    for task in await make_tasks(call):
+    for task in await _make_tasks(call):
         name = _last_word(task.command).partition(":")[0]
         if not is_name(name):
             raise invalid_argument("ID", name, "Use letters, digits and dashes")
         tasks.append(task._replace(name=name, value=""))
     await _add_missing(call, tasks)
+
+
+async def _make_tasks(call: Call) -> list[NewTask]:
+    """Make the tasks of a map for a pool. With --ids, each value is also an id."""
+    options = Options(call, "submit")
+    rows = await values.read_values(call, options)
+    choose = store_staged if options.get("--staged") else choose_in_batches
+    built = await building.build(call, options, rows, choose=choose)
+    if built.summary:
+        call.err(built.summary)
+    label = building.label_for(call, options.name)
+    has_ids = "--ids" in options
+    return [
+        task._replace(label=label, name=task.value, value="")
+        if has_ids
+        else task._replace(label=label)
+        for task in built.tasks
+    ]
 
 
 def _last_word(command: str) -> str:

@@ -11,11 +11,11 @@ from records.ended import Lack
 
 
 async def pool_verdict(call: Call) -> None:
-    """leoronic_pool_verdict CASE: print the CallRuling on a CallCase, both as JSON."""
+    """leoronic_pool_verdict CASE: answer a CallCase with a CallDecision, in JSON."""
     _, (text,) = call.parse(1, 1)
     try:
         fields = json.loads(text)
-        ruling = verdict_on_call(CallCase(**{**fields, "lack": Lack[fields["lack"]]}))
+        decision = verdict_on_call(CallCase(**{**fields, "lack": Lack[fields["lack"]]}))
     except (KeyError, TypeError, ValueError):
         raise invalid_argument("CASE", text, "Update this node") from None
-    call.put("L", json.dumps(ruling._asdict()))
+    call.put("L", json.dumps(decision._asdict()))

@@ -34,7 +34,7 @@ class WaitPosition(NamedTuple):
     jobs: Sequence[str] = ()  # the labels of those that the call sums up at its end
 
 
-class Saved(NamedTuple):
+class SavedBookmark(NamedTuple):
     """A bookmark as it travels."""
 
     ending: str  # a key of attaching.ENDINGS
@@ -48,16 +48,16 @@ class Saved(NamedTuple):
         return b2a_base64(packed, newline=False).decode()
 
 
-def decode(word: str) -> Saved:
-    """Read what `Saved.encode` wrote, or raise ValueError."""
+def decode(word: str) -> SavedBookmark:
+    """Read what `SavedBookmark.encode` wrote, or raise ValueError."""
     try:
         ending, facts, place, nodes = json.loads(zlib.decompress(a2b_base64(word)))
-        return Saved(ending, facts, WaitPosition(*place), nodes)
+        return SavedBookmark(ending, facts, WaitPosition(*place), nodes)
     except (TypeError, zlib.error) as error:
         raise ValueError(error) from None
 
 
-class Released(BaseException):
+class ReattachNeeded(BaseException):
     """Raised in a verb that is to attach again. Unlike Cancelled, it stops no task."""
 
 
@@ -79,12 +79,12 @@ class Bookmark:
         """Whether the call's tasks are deleted if its caller leaves."""
         return self._ending in ("run", "everywhere")
 
-    def save(self, nodes: Sequence[str]) -> Saved | None:
+    def save(self, nodes: Sequence[str]) -> SavedBookmark | None:
         """Return the bookmark, if the call could continue from it right now."""
         place = self.place() if self._ending and self.place else WaitPosition()
         if not place.remaining:
             return None
-        return Saved(self._ending, self._facts(), place, nodes)
+        return SavedBookmark(self._ending, self._facts(), place, nodes)
 
     def take_start(self) -> WaitPosition:
         """Return where to begin. That concerns only the first wait of a call."""

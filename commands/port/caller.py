@@ -53,7 +53,7 @@ class TooLarge(UsageError):
     """The caller's reply exceeds the verb's limit."""
 
 
-class Level(IntEnum):
+class ClientGeneration(IntEnum):
     """Which generation of leoronic_utilities a client is."""
 
     FIRST_RELEASE = 1  # some verbs had other names: see old_shells.py
@@ -89,9 +89,13 @@ class Caller:
         self.umask = int(umask, 8) & 0o077 if _OCTAL.fullmatch(umask) else None
         self.has_assignments = words[6:] == ["="]  # as in SEED=1 leoronic_run ...
         if level:
-            self.level = Level.CURRENT
+            self.level = ClientGeneration.CURRENT
         else:
-            self.level = Level.NO_QUESTIONS if words[1:] else Level.FIRST_RELEASE
+            self.level = (
+                ClientGeneration.NO_QUESTIONS
+                if words[1:]
+                else ClientGeneration.FIRST_RELEASE
+            )
         self._outbox, self._inbox = outbox, inbox
 
     def is_terminal(self, descriptor: int) -> bool:
@@ -106,7 +110,7 @@ class Caller:
     @property
     def can_ask(self) -> bool:
         """Whether the client understands questions."""
-        return self.level is Level.CURRENT
+        return self.level is ClientGeneration.CURRENT
 
     @property
     def is_interactive(self) -> bool:

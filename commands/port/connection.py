@@ -10,7 +10,7 @@ import hmac
 import os
 from typing import Awaitable, Callable, Optional
 
-from commands.port.bookmark import VERB, Released
+from commands.port.bookmark import VERB, ReattachNeeded
 from commands.port.call import Call, CallContext
 from commands.port.channel import Channel
 from commands.port.errors import CommandError
@@ -83,7 +83,7 @@ class Connection:
         except CommandError as error:
             call.err(str(error))
             code = error.code
-        except Released as released:
+        except ReattachNeeded as released:
             call.put("T", str(released))
             self.outbox.is_ended = True
             return
@@ -110,7 +110,7 @@ class Connection:
         saved = call.bookmark.save([w.lasting_id for w in workers if not w.lease])
         if saved is not None:
             call.on_interrupt("the tasks continue. See: leoronic_get_queue")
-            self._activity.cancel(Released(f"{VERB} {saved.encode()}"))
+            self._activity.cancel(ReattachNeeded(f"{VERB} {saved.encode()}"))
 
     def close(self) -> None:
         """Cancel the verb, because the client has gone."""

@@ -6,7 +6,7 @@ in a thread, since a user's directory may be on a file server that hangs, and it
 all the files of a call, so their number costs no round trips. A *remote generator*
 yields several replies, which the caller can use while it goes on.
 
-The stream names the function in its argument `job`. commands/inputs/service.py lists
+The stream names the function in its argument `job`. commands/remote_functions.py lists
 the functions that another node may name.
 """
 

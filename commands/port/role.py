@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from net import Mismatch
     from node.config.node_settings import Settings
     from node.delivery.delivery import DeliveryOutcome
-    from node.delivery.working_directory import Folder
+    from node.delivery.working_directory import WorkingDirectory
     from node.links.keyring import Keyring
     from node.links.streams import Streams
     from node.log import LogFile
@@ -23,10 +23,10 @@ if TYPE_CHECKING:
     from sandbox import Sandbox
 
 
-class FileErrands(Protocol):
+class FileRequests(Protocol):
     """What verbs may ask of a node's files; see roles/node_files.py."""
 
-    folder: Folder
+    folder: WorkingDirectory
 
     async def fetch(self, record: Record, node: str, directory: str) -> DeliveryOutcome:
         """Put a task's result into a directory of a node, and overwrite nothing."""
@@ -60,7 +60,7 @@ class Role(Protocol):
         """The decisions of this node."""
 
     @property
-    def task_files(self) -> FileErrands:
+    def task_files(self) -> FileRequests:
         """Its working directory and its deliveries."""
 
     def health(self) -> Mapping[str, object]:

@@ -12,7 +12,7 @@ from commands.bash.placeholders import (
     Fields,
     PlaceholderError,
     Template,
-    ValueSlot,
+    ValuePlaceholder,
 )
 from commands.inputs import seven_field_files
 from commands.port.call import Call
@@ -120,6 +120,6 @@ class _Sweep:
 
     def _fill_name(self, number: int, value: str) -> str:
         def part(found: re.Match[str]) -> str:
-            return _FIELDS.texts(ValueSlot(found[1]), number, [value])[0]
+            return _FIELDS.texts(ValuePlaceholder(found[1]), number, [value])[0]
 
         return SIMPLE.sub(part, self.name)

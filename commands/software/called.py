@@ -1,8 +1,8 @@
 """The programs that a command line calls. Pure: nothing is looked up here.
 
 This only saves work. A program that is missed here is noticed when the task calls it
-(node/software/sentry.py). So where a line may change how programs are found, the rest
-of it is left out, and where there is any doubt, a call is not *certain*.
+(node/software/missing_programs.py). So where a line may change how programs are found,
+the rest of it is left out, and where there is any doubt, a call is not *certain*.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _LOGIN_OPTION = re.compile(r"-[a-z]*[li][a-z]*|--login")
 _PATTERN = re.compile(r"(?<!\\)[*?[{]")  # also a placeholder of a map
 
 
-class Called:
+class CalledPrograms:
     """What a line calls. `variables` are those that it is given."""
 
     def __init__(self, command: str, variables: Mapping[str, str]) -> None:
@@ -64,7 +64,7 @@ class Called:
             or self.names.keys() - known_programs.PLAIN_TOOLS
         )
 
-    def _read(self, line: syntax.Line, is_outermost: bool) -> None:
+    def _read(self, line: syntax.CommandLine, is_outermost: bool) -> None:
         is_reached = is_outermost and not line.has_branches
         for command in line.commands:
             self._is_redefined |= _sets_path(command)

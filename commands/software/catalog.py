@@ -32,7 +32,7 @@ MODULE_PATHS = {
 COLLATING = "sort|comm|join"  # their results depend on the locale's order
 
 
-class Listed(NamedTuple):
+class ListedCatalog(NamedTuple):
     """A catalog, and the same as a content."""
 
     catalog: profile.Catalog
@@ -43,7 +43,7 @@ class Listed(NamedTuple):
         return [text for text, names in self.catalog.dependent.items() if name in names]
 
 
-def list_programs(environ: Mapping[str, str], tree: Tree) -> Listed:
+def list_programs(environ: Mapping[str, str], tree: Tree) -> ListedCatalog:
     """Return the catalog for a caller with these variables and this directory."""
     folders = probing.path_folders(environ)
     early = folders[: (folders + [SYSTEM_FOLDER]).index(SYSTEM_FOLDER)]
@@ -88,7 +88,7 @@ def _listed(
     environments: tuple[str, ...],
     locales: tuple[str, ...],
     dependencies: tuple[tuple[str, str], ...],
-) -> Listed:
+) -> ListedCatalog:
     names: set[str] = set()
     dependent: dict[str, list[str]] = {}
     for folder, programs in listings:
@@ -100,4 +100,4 @@ def _listed(
         matching = sorted(filter(re.compile(pattern).fullmatch, names))
         dependent[text] = dependent.get(text, []) + matching
     catalog = profile.Catalog(sorted(names), dependent, environments, locales)
-    return Listed(catalog, profile.encode(catalog))
+    return ListedCatalog(catalog, profile.encode(catalog))

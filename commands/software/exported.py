@@ -34,7 +34,7 @@ _GIT_PARAMETER = re.compile(r"'([^'=]+)'?='?([^']*)")  # as `git -c` exports the
 UNUSED_GIT_KEY = "leoronic.withheld"
 
 
-class Screened(NamedTuple):
+class ScreenedVariables(NamedTuple):
     """What becomes of a shell's exported variables."""
 
     variables: Mapping[str, str] = {}  # may be stored in the queue and given to tasks
@@ -42,7 +42,7 @@ class Screened(NamedTuple):
     carriers: Mapping[str, str] = {}
 
 
-def screen(exported: Mapping[str, str]) -> Screened:
+def screen(exported: Mapping[str, str]) -> ScreenedVariables:
     """Decide which variables travel."""
     wanted = {
         name: value
@@ -61,7 +61,7 @@ def screen(exported: Mapping[str, str]) -> Screened:
                 variables[name] = value
     _complete_git_settings(variables, exported)
     _adapt_to_task(variables, exported)
-    return Screened(variables, carriers)
+    return ScreenedVariables(variables, carriers)
 
 
 def travelling(exported: Mapping[str, str]) -> Mapping[str, str]:

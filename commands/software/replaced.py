@@ -12,7 +12,7 @@ from contextlib import suppress
 from commands.port.remote_work import Json, WorkSite
 from node.contents.filesystem import status_of
 from node.software import likeness, probing, profile
-from node.view.kept_versions import FetchNotes
+from node.view.caller.kept_versions import FetchNotes
 from node.view.places import is_within
 
 

@@ -16,7 +16,7 @@ from typing import Collection, Iterable, Mapping, Sequence, Tuple
 from commands.bash import known_programs
 from commands.port.remote_work import Json, WorkSite
 from commands.software import catalog
-from commands.software.called import BUILTINS, Called
+from commands.software.called import BUILTINS, CalledPrograms
 from commands.software.code_variables import Code, is_program, paths_in
 from commands.software.standard_tools import is_standard
 from leoronic.inputs.tree import Outside, Tree
@@ -131,7 +131,7 @@ class Surveyor:
     def survey(self, commands: Sequence[str], code: Code, stores: bool) -> Survey:
         """Look up what some lines and their code call. A dry run `stores` nothing."""
         for command in commands[:COMMANDS_MAX]:
-            self._read(Called(command, self._environ), "LC_" in command)
+            self._read(CalledPrograms(command, self._environ), "LC_" in command)
         self._add_in_code(code)
         in_code = (
             set(code.commands).intersection(self._listed.catalog.names) - BUILTINS
@@ -188,7 +188,7 @@ class Surveyor:
         parts = sorted(names - COMMON or names), sorted(modules), sorted(places)
         return sha256(ascii(parts).encode()).hexdigest()[:HASH_CHARS]
 
-    def _read(self, called: Called, sets_locale: bool) -> None:
+    def _read(self, called: CalledPrograms, sets_locale: bool) -> None:
         self._called.update(called.names)
         self._runs_files |= called.may_run_files
         self._is_tools_only &= called.is_tools_only

@@ -15,12 +15,13 @@ from commands.bash import compilers, known_programs, syntax
 from commands.bash.placeholders import Fields, PlaceholderError, RowKind, Template
 from commands.following import lookup
 from commands.inputs import report
-from commands.inputs.choosing import ChosenInputs, InputRequest
+from commands.inputs.choosing import ChosenInputs, InputRequest, choose_in_batches
 from commands.inputs.chosen_files import InputReading
 from commands.inputs.copy_plan import Copying
 from commands.inputs.recipe import FILES_MAX, Recipe
 from commands.port.call import Call
 from commands.port.errors import UsageError
+from commands.port.remote_work import RemoteGenerator
 from commands.port.wording import quoted
 from commands.software.survey import Shell, Survey
 from commands.submit import machine_check, stdin
@@ -34,7 +35,7 @@ from records.submitter import NODE, Submitter
 WITHHELD_MAX = 20  # paths that a record lists
 
 
-class Built(NamedTuple):
+class BuiltTasks(NamedTuple):
     """Tasks, one for each row of values, and what they are sent."""
 
     tasks: list[NewTask]
@@ -211,10 +212,12 @@ async def build(
     values: Values,
     wants_versions: bool = False,
     may_split: bool = False,
-) -> Built:
+    choose: RemoteGenerator = choose_in_batches,
+) -> BuiltTasks:
     """Read the inputs and make the tasks, without a label. Nothing is added yet.
 
     With `may_split`, it may return the first tasks while the reading goes on.
+    `choose` chooses and stores the input files, on the machine that has them.
     """
     home, needs = home_of(call, options), await options.needs(call)
     variables = await options.variables(call)
@@ -226,12 +229,8 @@ async def build(
     fields.check_command(values.command)
     needs = needs._replace(start=await options.start_time(call))
     await _template(call, values, ())  # refuses a mistake before any file is read
-    given, shell = await _stdin(call, options, values.command), None
-    if "--staged" in options:
-        shell = Shell()  # The pool's folder describes it.
-    elif not options.uses_nodes_as_they_are:
-        sends_variables = not machine_check.is_for_borrowed(needs)
-        shell = await describe_shell(call, values.command, sends_variables, variables)
+    given = await _stdin(call, options, values.command)
+    shell = await _shell(call, options, values.command, needs, variables)
     request = (await _request(call, options, values, needs))._replace(
         variables=variables,
         stdin=given.text,
@@ -245,7 +244,7 @@ async def build(
         workspace=workspace,
         merges_output=_merges_output(call, options),
     )
-    reading = InputReading(call, call.ghost, request)
+    reading = InputReading(call, call.ghost, request, choose)
     recipe = Recipe(request.no_send, request.sends, (), values.is_grouped)
     builder = Builder(call, values, reading, NewTask("", needs, home=home), recipe)
     try:
@@ -263,7 +262,21 @@ async def build(
     verb = "would send" if request.is_dry_run else "sends"
     summary = report.summary(reply, given.file.size if given.file else 0, verb)
     rest = builder if builder.remaining else None
-    return Built(tasks, reading.reply, reply, summary, shell, rest, builder.is_listed)
+    return BuiltTasks(
+        tasks, reading.reply, reply, summary, shell, rest, builder.is_listed
+    )
+
+
+async def _shell(
+    call: Call, options: Options, command: str, needs: Needs, variables: dict[str, str]
+) -> Shell | None:
+    """Describe the caller's shell, unless the tasks use the nodes as they are."""
+    if "--staged" in options:
+        return Shell()  # The pool's folder describes it.
+    if options.uses_nodes_as_they_are:
+        return None
+    sends_variables = not machine_check.is_for_borrowed(needs)
+    return await describe_shell(call, command, sends_variables, variables)
 
 
 def _home_in(shell: Shell | None) -> str:

@@ -131,9 +131,14 @@ async def able_ways(call: Call, needs: Needs) -> dict[str, Way]:
 
 def _is_ruled_out(pairing: Pairing) -> bool:
     """The home directory has not been looked up yet, and is seldom shared."""
-    guest, worker = pairing.guest, pairing.worker
-    if guest and guest.home and pairing.uses_other_programs and not worker.lease:
-        return worker.site != guest.site or bool(unseen_files(pairing))
+    remote_submitter, worker = pairing.remote_submitter, pairing.worker
+    if (
+        remote_submitter
+        and remote_submitter.home
+        and pairing.uses_other_programs
+        and not worker.lease
+    ):
+        return worker.site != remote_submitter.site or bool(unseen_files(pairing))
     return bool(unseen_files(pairing))
 
 

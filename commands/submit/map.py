@@ -19,7 +19,7 @@ from commands.port.call import Call
 from commands.port.errors import UsageError
 from commands.port.wording import counted, listed
 from commands.submit import building, growing, pipepart, resuming, values
-from commands.submit.building import Built
+from commands.submit.building import BuiltTasks
 from commands.submit.notifying import Notification
 from commands.submit.outside_changes import outlast_tick
 from commands.submit.resuming import Continuation
@@ -116,7 +116,7 @@ async def _earlier_tasks(
 async def _run_job(
     call: Call,
     options: Options,
-    built: Built,
+    built: BuiltTasks,
     continuation: Continuation,
     label: str,
     notification: Notification,
@@ -181,10 +181,10 @@ async def _finish_map(
     job: Label,
     count: int,
     keys: list[str],
-    built: Built | None,
+    built: BuiltTasks | None,
 ) -> int:
     """Wait for the tasks of a map. `keys` are those that the shell then knows about."""
-    name, complaints = job.name, hints.Complaints()
+    name, complaints = job.name, hints.MissingFileErrors()
     is_resumed = built is None
     summary = Summary(
         call, call.bookmark.start.jobs if is_resumed else [job], is_map=True

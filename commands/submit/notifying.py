@@ -12,7 +12,7 @@ from contextlib import closing
 from functools import partial
 from typing import Iterable, Iterator
 
-from cluster.job_ends import Subject, outcome_of, spans_of
+from cluster.job_ends import NoticeSubject, outcome_of, spans_of
 from commands.adding.options import Options
 from commands.following.reasons import hopeless
 from commands.port.call import Call
@@ -45,7 +45,7 @@ class Notification:
             raise UsageError("the command of --notify is too long. Put it in a script")
         returns_at_once = options.verb == "add" or "--no-wait" in options
         self._may_grow = bool(options.name) and returns_at_once
-        self._subject: Subject | None = None
+        self._subject: NoticeSubject | None = None
         self._keys: Iterator[str] = iter(())
         self._name = ""  # of the notice, at the caller's node
 
@@ -87,7 +87,9 @@ class Notification:
             await call.checkpoint()
         if not keys:
             return
-        subject = Subject(label or keys[0]).including(spans_of(core.me.node_id, keys))
+        subject = NoticeSubject(label or keys[0]).including(
+            spans_of(core.me.node_id, keys)
+        )
         shown = Label(label).name or Record(keys[0]).shown
         if not (tasks or later) and outcome_of(core, subject, hopeless):
             call.err(f"{shown} had already ended, so there is no new notification")
@@ -101,7 +103,7 @@ class Notification:
         """Return a task with its label, and with its key if one was reserved."""
         return task._replace(label=label, key="" if task.name else next(self._keys, ""))
 
-    async def _store(self, subject: Subject, shown: str) -> None:
+    async def _store(self, subject: NoticeSubject, shown: str) -> None:
         call, caller = self._call, self._call.caller
         exported = await caller.exported() if caller.has_variables else None
         pairs = exported[1].items() if exported else ()

@@ -14,7 +14,7 @@ from itertools import accumulate
 from typing import Iterator, Mapping, Sequence
 
 from commands.inputs.outside_versions import (
-    Fate,
+    ChangeKind,
     OutsideChange,
     SpelledPaths,
     changed_outside,
@@ -72,7 +72,8 @@ class OutsideChanges:
         for add, answer in zip(adds, answers):
             self._changes[add] = {
                 spelling: [
-                    OutsideChange(path, Fate(fate), at) for path, fate, at in found
+                    OutsideChange(path, ChangeKind(fate), at)
+                    for path, fate, at in found
                 ]
                 for spelling, found in answer.items()
             }
@@ -96,7 +97,9 @@ class OutsideChanges:
         edits = [*filter(None, [self._shared[add]])]
         for spelling in self._spellings.by_row[row] if self._spellings.by_row else ():
             for change in changes.get(spelling, ()):
-                is_output = change.fate is Fate.NEW and _is_named(change, spelling)
+                is_output = change.fate is ChangeKind.NEW and _is_named(
+                    change, spelling
+                )
                 if not is_output and self._is_edit(change, start <= change.at <= end):
                     edits.append(change)
         if way_of(detail) is Way.LOCAL:  # It has read what was there at its start.
@@ -113,7 +116,9 @@ class OutsideChanges:
         for spelling in (*shared, *in_code):
             for change in changes.get(spelling, ()):
                 is_named = _is_named(change, spelling)
-                if change.fate is Fate.NEW and not (is_named or spelling in shared):
+                if change.fate is ChangeKind.NEW and not (
+                    is_named or spelling in shared
+                ):
                     continue  # It is probably the input for a new value.
                 # All tasks write to a common log, so the last one has done so too.
                 if self._is_edit(change, not is_named or change.at >= self._last_start):
@@ -123,9 +128,9 @@ class OutsideChanges:
         """Return whether a change is the user's, and not the job's own."""
         if change.at >= self._ends[bisect(self._spans, (change.at, 0.0))]:
             return True
-        if change.fate is Fate.REWRITTEN and may_be_output:
+        if change.fate is ChangeKind.REWRITTEN and may_be_output:
             self._doubtful[change.path] = None
-        return change.fate is Fate.REWRITTEN and not may_be_output
+        return change.fate is ChangeKind.REWRITTEN and not may_be_output
 
     def report(self, has_skipped: bool) -> None:
         """Tell the user why values run again, and what could not be decided."""

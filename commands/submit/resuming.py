@@ -21,7 +21,7 @@ from commands.inputs.history import ABSENT, History
 from commands.inputs.recipe import recipe_of, values_of
 from commands.port import remote_work
 from commands.port.call import Call
-from commands.submit.building import Built
+from commands.submit.building import BuiltTasks
 from commands.submit.outside_changes import OutsideChanges
 from commands.submit.values import Values
 from leoronic.task_options import OUTCOME, TASK_OPTIONS
@@ -52,7 +52,7 @@ async def earlier_tasks(
 ) -> TaskList:
     """Return the newest tries in the jobs of a name and directory, newest job first."""
     queue, earlier = call.core.queue, lookup.listing(call)
-    if only_interrupted and _has_twin(call):
+    if only_interrupted and _has_local_copy(call):
         return earlier
     names = {job for job in queue.jobs if job.startswith(name)} if is_prefix else {name}
     jobs = []
@@ -85,7 +85,7 @@ def attending(call: Call) -> Iterator[None]:
         _attending.remove(call)
 
 
-def _has_twin(call: Call) -> bool:
+def _has_local_copy(call: Call) -> bool:
     line = call.args, call.cwd, call.ghost
     return any((other.args, other.cwd, other.ghost) == line for other in _attending)
 
@@ -96,7 +96,11 @@ def _is_unattended(call: Call, keys: Sequence[str]) -> bool:
 
 
 async def continue_from(
-    call: Call, earlier: TaskList, built: Built, values: Values, reruns_missing: bool
+    call: Call,
+    earlier: TaskList,
+    built: BuiltTasks,
+    values: Values,
+    reruns_missing: bool,
 ) -> Continuation:
     """Match tasks with earlier ones. `reruns_missing`: if their results are gone."""
     earlier, outdated = await _without_other_cuts(call, earlier, values)
@@ -229,7 +233,7 @@ async def new_tasks(
 
 
 class _Comparison:
-    def __init__(self, call: Call, built: Built, values: Values) -> None:
+    def __init__(self, call: Call, built: BuiltTasks, values: Values) -> None:
         self._call, self._versions = call, built.reply.versions
         self._history = History(call, call.ghost, built.reply)
         self._sources = set(values.sources)

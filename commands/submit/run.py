@@ -16,7 +16,7 @@ from commands.following.task_list import TaskList
 from commands.inputs import hints
 from commands.port.call import Call
 from commands.port.errors import NoSuchProgram, Refused, UsageError
-from commands.submit.building import Built
+from commands.submit.building import BuiltTasks
 from commands.submit.everywhere import run_everywhere
 from commands.submit.notifying import Notification
 from commands.submit.steps import build_single, give_hint
@@ -81,9 +81,11 @@ def _refuse_prompt(call: Call, options: Options) -> None:
         )
 
 
-async def finish_run(call: Call, records: TaskList, built: Built | None = None) -> int:
+async def finish_run(
+    call: Call, records: TaskList, built: BuiltTasks | None = None
+) -> int:
     """Wait for the task of a run. After an update, `built` is no longer known."""
-    (record,), complaints = records, hints.Complaints()
+    (record,), complaints = records, hints.MissingFileErrors()
     call.bookmark.ends_as("run", dict)
     observers = wait.Observers(complaints.read)
     try:

@@ -1,4 +1,4 @@
-"""The steps that run, map, add and the pool's verbs share."""
+"""The steps that run, map and add share."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from commands.inputs import hints, report
 from commands.port.call import Call
 from commands.port.wording import listed
 from commands.submit import building, machine_check, values
-from commands.submit.building import Built
+from commands.submit.building import BuiltTasks
 from node.remembered import Remembered
 from records.needs import NO_NEEDS
-from records.record import NewTask, State
+from records.record import State
 from records.ways import Way, way_of
 
 FAILURES_MAX = 1000  # failed tasks on which a hint is based
@@ -25,7 +25,7 @@ REPEATED_S = 600.0  # after a tool's call, a like one does not say what it sends
 _quiet_until: Remembered[float] = Remembered(100)  # by directory and usage
 
 
-async def build_single(call: Call, options: Options) -> Built | None:
+async def build_single(call: Call, options: Options) -> BuiltTasks | None:
     """Make the task of run or add; for --dry-run, print it and return None."""
     built = await building.build(call, options, values.single(options))
     if "--dry-run" not in options and _is_routine(call, built):
@@ -38,7 +38,7 @@ async def build_single(call: Call, options: Options) -> Built | None:
     return built._replace(tasks=[built.tasks[0]._replace(label=label)])
 
 
-def _is_routine(call: Call, built: Built) -> bool:
+def _is_routine(call: Call, built: BuiltTasks) -> bool:
     """Return whether saying what is sent would only clutter another program's output.
 
     A configure script even takes a compiler's message for a failure.
@@ -54,21 +54,7 @@ def _is_routine(call: Call, built: Built) -> bool:
     return is_repeated
 
 
-async def make_tasks(call: Call) -> list[NewTask]:
-    """Make the tasks of a map for a program. With --ids, each value is also an id."""
-    options = Options(call, "submit")
-    built = await building.build(call, options, await values.read_values(call, options))
-    _say(call, built.summary)
-    label, has_ids = building.label_for(call, options.name), "--ids" in options
-    return [
-        task._replace(label=label, name=task.value, value="")
-        if has_ids
-        else task._replace(label=label)
-        for task in built.tasks
-    ]
-
-
-async def announce(call: Call, built: Built) -> None:
+async def announce(call: Call, built: BuiltTasks) -> None:
     """Say what is sent, and what would not come back from another machine."""
     _say(call, built.summary)
     _say(call, report.copy_note(built.reply.copies))
@@ -107,7 +93,7 @@ def _say(call: Call, message: str) -> None:
         call.err(message)
 
 
-async def print_dry_run(call: Call, built: Built, rows: Iterable[int]) -> None:
+async def print_dry_run(call: Call, built: BuiltTasks, rows: Iterable[int]) -> None:
     """Say in which ways the tasks would run, and print them as those would see them."""
     ways = (
         await machine_check.able_ways(call, built.tasks[0].needs) if built.tasks else {}
@@ -121,7 +107,11 @@ async def print_dry_run(call: Call, built: Built, rows: Iterable[int]) -> None:
 
 
 async def give_hint(
-    call: Call, built: Built, key: str, problems: TaskList, complaints: hints.Complaints
+    call: Call,
+    built: BuiltTasks,
+    key: str,
+    problems: TaskList,
+    complaints: hints.MissingFileErrors,
 ) -> None:
     """Say what the tasks seem to have lacked. `key` is that of any of them."""
     record = call.core.queue.records.get(key) if complaints.lines else None

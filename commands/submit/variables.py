@@ -14,7 +14,7 @@ from commands.bash.words import literal
 from commands.port.call import Call
 from commands.port.wording import quoted
 from commands.software import code_variables, exported
-from commands.software.exported import Screened
+from commands.software.exported import ScreenedVariables
 from commands.software.survey import Shell
 from commands.submit.values import parse_aside
 
@@ -38,7 +38,7 @@ _SETTERS = frozenset(
     "readonly".split()
 )
 
-_known_shells: dict[bytes, Screened] = {}  # by `Caller.exported_digest`
+_known_shells: dict[bytes, ScreenedVariables] = {}  # by `Caller.exported_digest`
 
 
 class _Use:
@@ -91,11 +91,11 @@ async def describe_shell(
     return Shell(variables, [*prefix, *referred], sends_variables)
 
 
-async def _exported(call: Call) -> tuple[list[str], Screened]:
+async def _exported(call: Call) -> tuple[list[str], ScreenedVariables]:
     """Return the names that are assigned before the call, and all that may travel."""
     caller = call.caller
     if not caller.has_variables:
-        return [], Screened()
+        return [], ScreenedVariables()
     digest = b"" if caller.has_assignments else await caller.exported_digest()
     if digest in _known_shells:
         return [], _known_shells[digest]

@@ -39,7 +39,10 @@ async def nodes(call: Call) -> object:
             run_jobs[node_id].append((job, colour_of(call, job)))
     fetchers = filter(fetches.is_fetching, core.scheduler.workers.values())
     fetched = {worker.node_id: worker.fetched for worker in fetchers}
-    idle = {i: excuse.in_present for i, excuse in idleness.excuses_now(core).items()}
+    idle = {
+        i: idle_reason.in_present
+        for i, idle_reason in idleness.idle_reasons_now(core).items()
+    }
     return [
         {
             **row,

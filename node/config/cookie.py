@@ -30,7 +30,7 @@ LOOSE = 0o077  # permissions that only the owner may have
 Tell = Callable[[str], object]
 
 
-class Places(Protocol):
+class CookieSettings(Protocol):
     """The settings that say where the cookie is."""
 
     @property
@@ -46,7 +46,7 @@ class Places(Protocol):
         """The user's home directory, or ''."""
 
 
-def cookie_places(settings: Places) -> list[str]:
+def cookie_places(settings: CookieSettings) -> list[str]:
     """Return the paths where the cookie may be, the first choice first."""
     if settings.cookie_file:
         return [settings.cookie_file]
@@ -56,7 +56,7 @@ def cookie_places(settings: Places) -> list[str]:
     return [os.path.join(folder, COOKIE_NAME) for folder in folders if folder]
 
 
-def find_cookie(settings: Places, tell: Tell) -> bytes:
+def find_cookie(settings: CookieSettings, tell: Tell) -> bytes:
     """Read the cookie from the first place that has one; b'' if none has.
 
     Loose permissions are tightened. Raises Misuse if the file belongs to another user
@@ -92,7 +92,9 @@ def _parse(content: bytes) -> bytes:
     return secret if COOKIE.fullmatch(secret) else b""
 
 
-def replace_cookie(settings: Places, former: Collection[bytes], newest: bytes) -> str:
+def replace_cookie(
+    settings: CookieSettings, former: Collection[bytes], newest: bytes
+) -> str:
     """Write the newest cookie wherever a former one is; return what failed, or ""."""
     paths, problem = cookie_places(settings), ""
     if settings.user_home:  # where a cookie from a FAT stick was copied to
@@ -118,7 +120,7 @@ def write_private(path: str, content: bytes) -> None:
     sync(os.path.dirname(path))
 
 
-def _tighten(settings: Places, path: str, secret: bytes, mode: int) -> str:
+def _tighten(settings: CookieSettings, path: str, secret: bytes, mode: int) -> str:
     """Make the cookie private, or copy it home if chmod has no effect; say which."""
     with contextlib.suppress(OSError):  # a read-only file system
         os.chmod(path, 0o600)
@@ -132,7 +134,7 @@ def _tighten(settings: Places, path: str, secret: bytes, mode: int) -> str:
     return f"{what}set LEORONIC_COOKIE_FILE to a safer place"
 
 
-def make_cookie(settings: Places, tell: Tell) -> bytes:
+def make_cookie(settings: CookieSettings, tell: Tell) -> bytes:
     """Create a cookie beside the scripts, so that it is copied with them, or at home.
 
     If another process creates one first, that one is used.

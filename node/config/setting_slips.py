@@ -2,7 +2,7 @@
 
 A misspelt name or a comma between tags never stops a start, because a variable of the
 user's own, or a tag with a comma, may be intended. Every notice begins with the name of
-its variable; commands/programs/temporary.bash relies on that.
+its variable; commands/setup/temporary.bash relies on that.
 """
 
 from __future__ import annotations

@@ -92,7 +92,7 @@ class Entry(NamedTuple):
     is_fresh: bool = False  # the time is that of writing, not one that the task chose
     base_mode: int = UNKNOWN_MODE  # the mode that the task was given
     is_recreated: bool = False  # the task put a new one in the place of its input
-    stands_in: bool = False  # for a link; see stand_ins.py
+    stands_in: bool = False  # for a link; see link_replacements.py
     reach: Reach = Reach.POSSIBLE
     audience: str = ""  # for which the mode is safe; see permissions.py
     public: int = 0  # the rights that everyone has, if there is an audience

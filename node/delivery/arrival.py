@@ -21,7 +21,7 @@ from node.delivery.destination import DeliverySite, has_log, version_at
 from node.delivery.journal import Delivered, Provenance
 from node.delivery.single_copies import DeliveredFile, keep_for_tasks
 from node.delivery.spelling import Spellings, free_names
-from node.delivery.staging import Staged
+from node.delivery.staging import StagedEntry
 from node.delivery.writers import Writer
 
 
@@ -162,7 +162,7 @@ class Arrival:
             self.note(f"{path} {why}, so it was not opened to others")
         return allowed
 
-    def change_mode(self, staged: Staged, status: os.stat_result) -> None:
+    def change_mode(self, staged: StagedEntry, status: os.stat_result) -> None:
         """Give a file that stays in place, and its logs, the mode of the result."""
         entry, full = staged.entry, staged.destination
         mode = self.changed_mode(entry, status.st_mode, staged.is_behind_link)

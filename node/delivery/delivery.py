@@ -48,7 +48,7 @@ from node.links.streams import Stream, Streams
 from node.loop import Loop
 from node.transfer.fetching import STALL_S, Transfers
 from node.view.directory_index import parse_index
-from node.view.outside_writes import OutsideWrites
+from node.view.writes.outside_writes import OutsideWrites
 from node.workspace.loading import load_manifest
 from records.compat import NamedTuple
 from records.ended import HOME_IS_GONE, RESULT_CHANGED

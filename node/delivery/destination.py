@@ -23,7 +23,7 @@ from node.contents.manifest import (
 from node.contents.protected import Protected
 from node.delivery.journal import Journal
 from node.delivery.writers import Writers
-from node.view.kept_versions import KeptVersions
+from node.view.caller.kept_versions import KeptVersions
 from records.digests import is_in_place
 
 

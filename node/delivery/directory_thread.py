@@ -21,7 +21,7 @@ T = TypeVar("T")
 Steps = Generator[Collection[str], None, T]
 
 
-class Batched(Generic[T]):
+class BatchedDelivery(Generic[T]):
     """One delivery. Two with the same name would share their temporary files."""
 
     def __init__(self, name: str, steps: Steps[T]) -> None:
@@ -47,7 +47,7 @@ class Batched(Generic[T]):
         return self._outcome
 
 
-def run_batch(batch: Sequence[Batched[T]]) -> None:
+def run_batch(batch: Sequence[BatchedDelivery[T]]) -> None:
     """Finish some deliveries. This blocks."""
     while batch:
         failure = None
@@ -66,13 +66,13 @@ class DirectoryThread(Generic[T]):
     def __init__(self, loop: Loop, on_end: Callable[[], object]) -> None:
         self._loop, self._on_end = loop, on_end
         self._thread = loop.thread()
-        self._waiting: deque[tuple[Batched[T], LoopFuture[None]]] = deque()
+        self._waiting: deque[tuple[BatchedDelivery[T], LoopFuture[None]]] = deque()
         self._is_busy = False
 
     async def run(self, name: str, steps: Steps[T]) -> T:
         """Run a delivery. Raises RuntimeError if no thread can be started."""
         self._loop.timers.pop(self._end, None)
-        delivery, done = Batched(name, steps), LoopFuture[None]()
+        delivery, done = BatchedDelivery(name, steps), LoopFuture[None]()
         self._waiting.append((delivery, done))
         if not self._is_busy:  # Those of the same turn of the loop join it.
             self._loop.timers[self._start] = 0.0
@@ -80,7 +80,7 @@ class DirectoryThread(Generic[T]):
         return delivery.outcome()
 
     def _start(self) -> None:
-        batch: dict[str, tuple[Batched[T], LoopFuture[None]]] = {}
+        batch: dict[str, tuple[BatchedDelivery[T], LoopFuture[None]]] = {}
         while self._waiting and self._waiting[0][0].name not in batch:
             delivery, done = self._waiting.popleft()
             batch[delivery.name] = delivery, done

@@ -33,7 +33,7 @@ from node.delivery.arrival import Arrival
 from node.delivery.conflicts import Action
 from node.delivery.destination import has_log, rename_to_free_name, version_at
 from node.delivery.spelling import BACKUP, numbered
-from node.delivery.staging import Staged
+from node.delivery.staging import StagedEntry
 from node.delivery.writers import WriteMode, Writer
 from node.disk import PIECE_BYTES, discard, sync
 from node.errors import words
@@ -53,7 +53,7 @@ def clean_up(temporary: str) -> None:
 
 
 def reaches_hard_links(
-    arrival: Arrival, staged: Staged, status: os.stat_result
+    arrival: Arrival, staged: StagedEntry, status: os.stat_result
 ) -> bool:
     """Return whether a file has other names, which are to change with it."""
     is_shared = stat.S_ISREG(status.st_mode) and status.st_nlink > 1
@@ -67,7 +67,7 @@ class InPlace:
     def __init__(
         self,
         arrival: Arrival,
-        staged: Staged,
+        staged: StagedEntry,
         status: os.stat_result,
         writers: Sequence[Writer],
     ) -> None:

@@ -15,7 +15,7 @@ from node.contents.delivery_notes import WROTE_OUTSIDE, abridged, listed
 from node.contents.manifest import Entry, Kind, Manifest, parents
 from node.contents.protected import Protected
 from node.legacy.format4 import OUTSIDE_FOLDER
-from node.view.outside_writes import OutsideWrites
+from node.view.writes.outside_writes import OutsideWrites
 
 
 def permitted_part(

@@ -62,7 +62,7 @@ from node.delivery.journal import Provenance
 from node.delivery.removals import Removals
 from node.delivery.repository_change import RepositoryChange, by_repository, set_apart
 from node.delivery.spelling import BACKUP, OTHER, numbered
-from node.delivery.staging import ContentUnavailable, Staged, Staging
+from node.delivery.staging import ContentUnavailable, StagedEntry, Staging
 from node.delivery.syncing import sync_all
 from node.delivery.writers import Writer
 from node.disk import discard
@@ -254,7 +254,7 @@ class ResultPlacement:
         root = self._arrival.shown(change.root)
         self.problems.append(f"the repository {root} was left as it is: {why}")
 
-    def _put(self, staging: Staging, staged: Staged, is_there: bool) -> None:
+    def _put(self, staging: Staging, staged: StagedEntry, is_there: bool) -> None:
         """Place a file of a repository. Its hard links belong to other clones."""
         arrival, full = self._arrival, staged.destination
         status = status_of(full)
@@ -275,7 +275,7 @@ class ResultPlacement:
 
     # --- staging ----------------------------------------------------------------------
 
-    def _stage(self, entry: Entry, staging: Staging) -> list[Staged]:
+    def _stage(self, entry: Entry, staging: Staging) -> list[StagedEntry]:
         """Write an entry under its temporary name, unless it was placed before."""
         arrival = self._arrival
         parent, _, name = entry.path.rpartition("/")
@@ -305,7 +305,7 @@ class ResultPlacement:
             arrival.note_placed(destination)
             return []
         self._write(entry, temporary, staging)
-        return [Staged(entry, temporary, destination, is_behind_link)]
+        return [StagedEntry(entry, temporary, destination, is_behind_link)]
 
     def _write(self, entry: Entry, temporary: str, staging: Staging) -> None:
         try:
@@ -342,7 +342,7 @@ class ResultPlacement:
 
     # --- deciding ---------------------------------------------------------------------
 
-    def _choose(self, staged: Staged) -> Choice:
+    def _choose(self, staged: StagedEntry) -> Choice:
         arrival, entry, full = self._arrival, staged.entry, staged.destination
         status = status_of(full)
         if status is not None and not arrival.overwrite:
@@ -372,7 +372,7 @@ class ResultPlacement:
             status = status_of(full)
         return Choice(Action.YIELD_TO_USER, status)
 
-    def _decide(self, staged: Staged, status: os.stat_result) -> Action:
+    def _decide(self, staged: StagedEntry, status: os.stat_result) -> Action:
         arrival, entry, full = self._arrival, staged.entry, staged.destination
         if not arrival.is_replaceable(full, status) or arrival.placed.find(full):
             return Action.SKIP if has_entry(full, entry) else Action.YIELD
@@ -393,7 +393,7 @@ class ResultPlacement:
         return Action.REPLACE if action is Action.REFRESH and replaces_link else action
 
     def _occupant(
-        self, staged: Staged, status: os.stat_result, is_base: bool
+        self, staged: StagedEntry, status: os.stat_result, is_base: bool
     ) -> Occupant:
         entry, full = staged.entry, staged.destination
         delivered = self._arrival.home.journal.at(full)
@@ -413,7 +413,7 @@ class ResultPlacement:
 
     # --- acting -----------------------------------------------------------------------
 
-    def _commit(self, staged: Staged, staging: Staging) -> None:
+    def _commit(self, staged: StagedEntry, staging: Staging) -> None:
         arrival, full = self._arrival, staged.destination
         action, status, writers = self._choose(staged)
         if action is Action.SKIP:
@@ -443,7 +443,7 @@ class ResultPlacement:
             clean_up(staged.temporary)
 
     def _write_shared(
-        self, staged: Staged, action: Action, status: os.stat_result
+        self, staged: StagedEntry, action: Action, status: os.stat_result
     ) -> bool:
         """Write into a file with hard links if the task did; return whether we did."""
         arrival, entry = self._arrival, staged.entry
@@ -460,7 +460,7 @@ class ResultPlacement:
         return False
 
     def _replace(
-        self, staged: Staged, action: Action, status: os.stat_result | None
+        self, staged: StagedEntry, action: Action, status: os.stat_result | None
     ) -> None:
         arrival, entry, full = self._arrival, staged.entry, staged.destination
         backup = note = ""
@@ -480,14 +480,14 @@ class ResultPlacement:
         arrival.note_placed(full)
         arrival.note(note)
 
-    def _stray_logs(self, staged: Staged) -> list[str]:
+    def _stray_logs(self, staged: StagedEntry) -> list[str]:
         """Return the logs that a removed database has left where a new one is to go."""
         logs = sqlite_files.logs_beside(staged.destination)
         if not (logs and sqlite_files.is_database(staged.temporary)):
             return []
         return [log for log in logs if not self._arrival.placed.find(log)]
 
-    def _set_aside_logs(self, staged: Staged) -> None:
+    def _set_aside_logs(self, staged: StagedEntry) -> None:
         arrival = self._arrival
         for log in self._stray_logs(staged):
             entry = Entry(staged.entry.path + log[len(staged.destination) :], Kind.FILE)
@@ -497,7 +497,7 @@ class ResultPlacement:
 
     def _place_beside(
         self,
-        staged: Staged,
+        staged: StagedEntry,
         action: Action,
         status: os.stat_result | None,
         who: str = "",
@@ -511,7 +511,7 @@ class ResultPlacement:
         arrival.note_placed(other)
         arrival.note(note)
 
-    def _refresh(self, staged: Staged, status: os.stat_result) -> None:
+    def _refresh(self, staged: StagedEntry, status: os.stat_result) -> None:
         arrival, entry, full = self._arrival, staged.entry, staged.destination
         if entry.kind is Kind.FILE:
             arrival.change_mode(staged, status)
@@ -526,7 +526,7 @@ class ResultPlacement:
         arrival.note_placed(full)
 
     def _set_attributes(
-        self, staged: Staged, occupant: os.stat_result | None, limit: int = 0o777
+        self, staged: StagedEntry, occupant: os.stat_result | None, limit: int = 0o777
     ) -> None:
         """Prepare a staged entry; it takes after a file that has its name."""
         arrival, entry, temporary = self._arrival, staged.entry, staged.temporary

@@ -35,7 +35,7 @@ from node.delivery.conflicts import Action
 from node.delivery.destination import has_entry, version_at
 from node.delivery.directories import Directories
 from node.delivery.spelling import OTHER, numbered, respell
-from node.delivery.staging import Staged
+from node.delivery.staging import StagedEntry
 from node.delivery.syncing import sync_all
 
 CHANGED = "it has changed here since the task was added"
@@ -254,7 +254,7 @@ class RepositoryChange:
     # --- acting -----------------------------------------------------------------------
 
     def apply(
-        self, directories: Directories, put: Callable[[Staged, bool], None]
+        self, directories: Directories, put: Callable[[StagedEntry, bool], None]
     ) -> None:
         """Make the change, to which there was no objection. Raises OSError.
 
@@ -270,7 +270,9 @@ class RepositoryChange:
                 elif entry.kind is not Kind.REMOVED:
                     full = os.path.join(directories.open(parent), name)
                     is_linked = directories.is_behind_link(parent)
-                    staged = Staged(entry, self.staged[entry.path], full, is_linked)
+                    staged = StagedEntry(
+                        entry, self.staged[entry.path], full, is_linked
+                    )
                     put(staged, entry.path not in pending)
 
         write(e for e in self.entries.values() if not self._is_in_way(e))

@@ -34,7 +34,7 @@ class ContentUnavailable(Exception):
         self.changed = changed
 
 
-class Staged(NamedTuple):
+class StagedEntry(NamedTuple):
     """An entry that waits under a temporary name for its destination."""
 
     entry: Entry

@@ -32,7 +32,7 @@ class Receipt(NamedTuple):
     backups: list[str]
 
 
-class Folder:
+class WorkingDirectory:
     """Serves the working `directory`, and asks other nodes for theirs."""
 
     def __init__(

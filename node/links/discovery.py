@@ -30,7 +30,7 @@ from contextlib import suppress
 from typing import Callable, Mapping
 
 import net
-from net import End, Mismatch, Why
+from net import LinkEnd, LinkProblem, Mismatch
 from node.config.node_settings import Settings
 from node.futures import LoopFuture
 from node.links.beacons import (
@@ -100,19 +100,19 @@ class DiscoveryHost(Protocol):
         """Tell the user."""
 
 
-class Unmet(NamedTuple):
+class NoLink(NamedTuple):
     """Why there is no link to an address."""
 
     at: float
     how: str  # as Link.how
-    why: Why  # as Link.why
+    why: LinkProblem  # as Link.why
     mismatch: Mismatch | None
 
 
 class Health(TypedDict):
     """What leoronic_doctor learns about a comrade's links."""
 
-    strange: dict[str, Why]  # addresses of nodes that cannot join, and why
+    strange: dict[str, LinkProblem]  # addresses of nodes that cannot join, and why
     hears: list[str]  # node ids
     failing: list[tuple[str, str]]  # addresses, and how dialling them ends
     port: int
@@ -140,7 +140,7 @@ class Links:
         self._keyring, self._config = keyring, config
         self._me = net.PeerHello(core.me.node_id, core.me.writer)
         self._open: dict[net.Link, None] = {}  # every connection, the oldest first
-        self._unmet: dict[str, Unmet] = {}  # by address
+        self._unmet: dict[str, NoLink] = {}  # by address
         self._members: dict[str, str] = {}
         self._contacts: Mapping[str, str] = {}
         self._trials: dict[net.Link, LoopFuture[net.Link]] = {}  # see `try_address`
@@ -210,7 +210,9 @@ class Links:
     def on_hint(self, address: str, node: str, is_ours: bool) -> None:
         """Dial a comrade whose beacon was heard."""
         if not is_ours:
-            self._note(address, "wrong_cookie", End.WRONG_COOKIE.value, Mismatch.COOKIE)
+            self._note(
+                address, "wrong_cookie", LinkEnd.WRONG_COOKIE.value, Mismatch.COOKIE
+            )
         elif node not in self.links:
             self.dial(address)
 
@@ -310,17 +312,17 @@ class Links:
             soon = self._loop.clock() + BROKEN_S
             self._loop.timers.update({self._dial_missing: soon, self._announce: soon})
             self._core.on_lost(link.node, link.how)
-        elif link.ended is End.SELF:
+        elif link.ended is LinkEnd.SELF:
             self.targets.pop(link.address, None)
         elif link.how in REPORTED or (link.is_dialled and not link.node):
             self._note(link.address, link.how, link.why, link.mismatch)
-            if link.ended is End.REFUSED:
+            if link.ended is LinkEnd.REFUSED:
                 self._core.on_dial_refused(self.targets.get(link.address, ""))
 
     # --- messages for the user --------------------------------------------------------
 
     def _note(
-        self, address: str, how: str, why: Why, mismatch: Mismatch | None = None
+        self, address: str, how: str, why: LinkProblem, mismatch: Mismatch | None = None
     ) -> None:
         """Remember why an address has no link. Report a node that cannot join, once."""
         former, now = self._unmet.get(address), self._loop.clock()
@@ -328,7 +330,7 @@ class Links:
             if how in UNANSWERED:
                 return  # A busy node misses a dial, and is still the same node.
         if former or len(self._unmet) < ADDRESSES_MAX:
-            self._unmet[address] = Unmet(now, how, why, mismatch)
+            self._unmet[address] = NoLink(now, how, why, mismatch)
             if how in REPORTED and (former is None or former.how not in REPORTED):
                 self._owner.tell("%s: %s" % (address, why))
 
@@ -345,7 +347,7 @@ class Links:
         elif self.beacons or self.targets or failed:
             self._owner.tell("\n  ".join([ALONE % self._config.port, *failed[:3]]))
 
-    def recently_unmet(self) -> dict[str, Unmet]:
+    def recently_unmet(self) -> dict[str, NoLink]:
         """Return why some addresses have no link."""
         since = self._loop.clock() - UNMET_S
         return {a: unmet for a, unmet in self._unmet.items() if unmet.at >= since}
@@ -354,7 +356,9 @@ class Links:
         """Return who is linked, who cannot join, and which dials fail."""
         recent = self.recently_unmet()
         strange = {a: unmet.why for a, unmet in recent.items() if unmet.how in REPORTED}
-        unresolved = {name: Why(text) for name, text in self._peers.failures.items()}
+        unresolved = {
+            name: LinkProblem(text) for name, text in self._peers.failures.items()
+        }
         return Health(
             strange={**unresolved, **strange},
             hears=sorted(self.links),

@@ -1,10 +1,10 @@
-"""Detours: short-lived links between two ghosts, for contents and chunks.
+"""Direct links: short-lived links between two ghosts, for contents and chunks.
 
 All other traffic of a ghost passes its clairvoyant, which would have to send a shared
-file once for each ghost. Over detours the file flows from ghost to ghost instead.
+file once for each ghost. Over direct links the file flows from ghost to ghost instead.
 
     receiver                                   sender
-      detour (through the clairvoyant) ------> opens a port
+      direct link (through the clairvoyant) ------> opens a port
       address, port  <------------------------
       dials, and both prove the cookie (D14) -> closes the port
       content, chunks -----------------------> the only services of this link
@@ -12,7 +12,7 @@ file once for each ghost. Over detours the file flows from ghost to ghost instea
 
 Invariants
 1. The port is open until one node has authenticated, and for OPEN_S at most.
-2. A detour serves nothing but contents and chunks.
+2. A direct link serves nothing but contents and chunks.
 """
 
 from __future__ import annotations
@@ -39,8 +39,8 @@ SERVED = Service.CONTENT, Service.CHUNKS
 CALLERS_MAX = 8  # connections that have not authenticated; the oldest is dropped
 
 
-class Detour:
-    """One end of a detour. `streams` may be used once `is_up` is resolved with True."""
+class DirectLink:
+    """One end of it. `streams` may be used once `is_up` is resolved with True."""
 
     def __init__(self, loop: Loop, me: str) -> None:
         self.links: dict[str, net.Link] = {}  # at most one is authenticated
@@ -57,7 +57,7 @@ class Detour:
             next(iter(self.links.values())).close()
 
     def close(self) -> None:
-        """End the detour, and whatever it still carries."""
+        """End the direct link, and whatever it still carries."""
         self._link, self.is_closed = None, True
         self._loop.timers.pop(self._beat, None)
         self._loop.timers.pop(self.close, None)
@@ -115,8 +115,8 @@ class Detour:
             link.flush()
 
 
-class Detours:
-    """Opens and accepts the detours of one ghost.
+class DirectLinks:
+    """Opens and accepts the direct links of one ghost.
 
     `streams` are its ordinary ones. `address` is the one that the user chose, or ''.
     `announced` returns the address at which others reach this ghost.
@@ -132,59 +132,64 @@ class Detours:
     ) -> None:
         self._loop, self._streams, self._me = streams.loop, streams, me
         self._codec, self._address, self._announced = codec, address, announced
-        self._dialled: dict[str, LoopFuture[Detour | None]] = {}  # by node
+        self._dialled: dict[str, LoopFuture[DirectLink | None]] = {}  # by node
         self._failures = 0
-        streams.handlers[Service.DETOUR] = self._accept
-        streams.detour_to = self.streams_to
+        streams.handlers[Service.DIRECT_LINK] = self._accept
+        streams.direct_link_to = self.streams_to
 
     async def streams_to(self, node: str) -> Streams:
-        """Return those of a detour if one can be had, and else the ordinary ones."""
+        """Return those of a direct link if possible, and else the ordinary ones."""
         if node not in self._dialled:
             if self._failures >= FAILURES_MAX:
                 return self._streams
             self._dialled[node] = LoopFuture()
             spawn(self._dial(node, self._dialled[node]))
         dialled = self._dialled[node]
-        detour = await dialled
-        if detour is None:
+        direct_link = await dialled
+        if direct_link is None:
             return self._streams
-        if detour.is_closed:
+        if direct_link.is_closed:
             if self._dialled.get(node) is dialled:
                 del self._dialled[node]
             return await self.streams_to(node)
-        detour.used_at = self._loop.clock()
-        return detour.streams
+        direct_link.used_at = self._loop.clock()
+        return direct_link.streams
 
-    async def _dial(self, node: str, outcome: LoopFuture[Detour | None]) -> None:
+    async def _dial(self, node: str, outcome: LoopFuture[DirectLink | None]) -> None:
         self._loop.timers.setdefault(self._forget, self._loop.clock() + RETRY_S)
         try:
-            detour, self._failures = await self.open(node), 0
+            direct_link, self._failures = await self.open(node), 0
         except OSError as error:
             self._failures += isinstance(error, ConnectionError)
             return outcome.resolve(None)
-        outcome.resolve(detour)
+        outcome.resolve(direct_link)
 
     def _forget(self) -> None:
         self._dialled, self._failures = {}, 0
 
-    async def open(self, node: str) -> Detour:
-        """Return a new detour to another ghost, or raise OSError."""
-        answer = await self._streams.ask(node, Service.DETOUR, ASK_S)
+    async def open(self, node: str) -> DirectLink:
+        """Return a new direct link to another ghost, or raise OSError."""
+        answer = await self._streams.ask(node, Service.DIRECT_LINK, ASK_S)
         address, port = answer.get("address"), answer.get("port")
         if not (isinstance(address, str) and isinstance(port, int)):
             raise OSError("it offers no direct link")
         socket.inet_aton(address)  # A name would be looked up, which blocks.
-        detour, codec = Detour(self._loop, self._me.node), self._codec(self._me, True)
-        link = net.dial(self._loop, detour, address, port, codec, self._address)
-        detour.add(link)
-        if not await detour.is_up:
+        direct_link, codec = (
+            DirectLink(self._loop, self._me.node),
+            self._codec(self._me, True),
+        )
+        link = net.dial(self._loop, direct_link, address, port, codec, self._address)
+        direct_link.add(link)
+        if not await direct_link.is_up:
             raise ConnectionError(f"no direct link to {address}: {link.why}")
-        return detour
+        return direct_link
 
     async def _accept(self, stream: Stream) -> None:
         """Open a port, name it, and let the first node that authenticates fetch."""
-        loop, detour = self._loop, Detour(self._loop, self._me.node)
-        detour.streams.handlers.update({s: self._streams.handlers[s] for s in SERVED})
+        loop, direct_link = self._loop, DirectLink(self._loop, self._me.node)
+        direct_link.streams.handlers.update(
+            {s: self._streams.handlers[s] for s in SERVED}
+        )
 
         def on_call() -> None:
             try:
@@ -192,13 +197,13 @@ class Detours:
             except OSError:
                 return
             codec = self._codec(self._me, False)
-            detour.add(net.Link(loop, detour, sock, address, codec))
+            direct_link.add(net.Link(loop, direct_link, sock, address, codec))
 
         with closing(bound(socket.SOCK_STREAM, self._address, 0)) as listener:
             listener.listen(CALLERS_MAX)
             loop.watch(listener.fileno(), on_call)
-            loop.timers[detour.close] = loop.clock() + OPEN_S
+            loop.timers[direct_link.close] = loop.clock() + OPEN_S
             answer = {"address": self._announced(), "port": listener.getsockname()[1]}
             stream.end(wire.encode(answer))
-            await detour.is_up
+            await direct_link.is_up
             loop.unwatch(listener.fileno())

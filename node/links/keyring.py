@@ -78,7 +78,7 @@ class Keyring:
         self,
         loop: Loop,
         owner: KeyringHost,
-        places: cookie.Places,
+        places: cookie.CookieSettings,
         home: str,
         secret: bytes,
     ) -> None:

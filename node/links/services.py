@@ -43,7 +43,7 @@ class Service(str, Enum):
     # Send several small contents in one answer.
     SMALL = "small", PilotAccess.SERVES | PilotAccess.OPENS
     # On a ghost: open a port, from which another ghost fetches a content directly.
-    DETOUR = "detour"
+    DIRECT_LINK = "detour"
     # On a comrade: fetch large outputs from a pilot, which will not keep them.
     HAND_OVER = "hand_over", PilotAccess.OPENS
     # On a ghost: list the contents that it no longer needs.

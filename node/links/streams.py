@@ -349,7 +349,7 @@ class Streams:
         self.handlers: dict[ServiceName, Handler] = {}
         self.loop = loop
         # On a ghost: finds a way to another that spares their clairvoyant.
-        self.detour_to: Callable[[str], Awaitable[Streams]] | None = None
+        self.direct_link_to: Callable[[str], Awaitable[Streams]] | None = None
         self.ends: dict[tuple[str, int], Stream] = {}  # open ones, by node and number
         self.speeds: dict[str, LinkSpeed] = {}  # by node; the latest timed is last
         self._me, self._links, self._router = me, links, router
@@ -369,7 +369,7 @@ class Streams:
 
     async def shortest_to(self, node: str) -> Streams:
         """Return the streams over which to fetch contents and chunks from a worker."""
-        return await self.detour_to(node) if self.detour_to else self
+        return await self.direct_link_to(node) if self.direct_link_to else self
 
     async def ask(
         self, to: str, service: ServiceName, wait_s: float, **args: object

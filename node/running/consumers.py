@@ -13,8 +13,8 @@ from __future__ import annotations
 import os
 from typing import Sequence
 
-from node.running.processes import Process
-from node.running.resources import read_numbers
+from node.kernel.processes import Process
+from node.kernel.resources import read_numbers
 
 IDLE_S = 20.0  # without writing or computing; then they are stopped
 BUSY_CPU_S = 0.1  # within IDLE_S; a loop that merely sleeps takes less

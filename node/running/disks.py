@@ -14,8 +14,8 @@ from typing import Callable
 from node.contents.content_store import FREE_BYTES
 from node.disk import free_bytes
 from node.futures import NEVER, Event, spawn
+from node.kernel import resources
 from node.loop import Loop, clock
-from node.running import resources
 from node.running.output_capture import FETCHED_S
 from records.compat import NamedTuple, Protocol
 

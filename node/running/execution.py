@@ -17,10 +17,10 @@ import time
 from typing import Callable, Sequence
 
 from node.futures import NEVER
+from node.kernel import resources
+from node.kernel.processes import Process, send_signal, signal_name
 from node.loop import clock
-from node.running import resources
 from node.running.consumers import Consumers
-from node.running.processes import Process, send_signal, signal_name
 from node.running.slots import Slot
 from records.ended import OUT_OF_MEMORY, TIMED_OUT
 

@@ -11,8 +11,8 @@ import re
 import time
 from contextlib import ExitStack
 
+from node.kernel import processes
 from node.loop import CLOSE_S, Loop, clock
-from node.running import processes
 
 PROGRAM = "systemd-inhibit"
 FULL, IDLE_ONLY = "sleep:idle", "idle"  # By default, the first needs a local login.

@@ -14,7 +14,7 @@ from records.ways import Way
 UNMOUNTED = "its view could not be mounted"
 
 
-class Granted(NamedTuple):
+class GrantedRun(NamedTuple):
     """A run that this node is to carry out."""
 
     key: str
@@ -22,7 +22,7 @@ class Granted(NamedTuple):
 
 
 class Undoing(NamedTuple):
-    """How a slot takes a task's writes out of a view; see node/view/undoing.py."""
+    """How a slot takes a task's writes out of a view; see node/view/writes/."""
 
     source: str  # of that module
     upper: str
@@ -50,9 +50,9 @@ UNBOUND = SlotBinding()
 
 
 class ViewEntry(NamedTuple):
-    """How a task's bash gets into its view; see node/view/entering.py."""
+    """How a task's bash gets into its view; see node/kernel/namespaces.py."""
 
-    sources: list[str]  # of that module, and of renaming.py
+    sources: list[str]  # of that module, and of rename_filter.py
     server: int  # its pid
     scratch: str  # the directory in which the steps begin
     steps: list[list[str]]
@@ -67,7 +67,7 @@ class ViewEntry(NamedTuple):
         return SlotBinding(self.server, bool(self.overlays), self.sealing is not None)
 
 
-class Witness(Protocol):
+class LackRecorder(Protocol):
     """Learns what the last run of a batch has lacked, and stops it."""
 
     void: Void | None
@@ -77,7 +77,7 @@ class Witness(Protocol):
         """Record a lack, unless there is none or this is not the first."""
 
 
-class Prepared(NamedTuple):
+class PreparedRun(NamedTuple):
     """Where and how a task's bash starts."""
 
     directory: str  # absolute
@@ -92,7 +92,7 @@ class Prepared(NamedTuple):
     tools: Container[str] = ()  # programs that those may start without a bash
 
 
-class Finished(NamedTuple):
+class FinishedRun(NamedTuple):
     """A run whose processes are gone."""
 
     key: str
@@ -109,7 +109,7 @@ class Finished(NamedTuple):
     folder: str = ""  # otherwise: where they are in the scratch directory, if any
 
 
-class Collected(NamedTuple):
+class CollectedRun(NamedTuple):
     """What a run has left and shown. Contents are given by size and digest."""
 
     left: tuple[int, str] | None = None  # the result manifest
@@ -127,7 +127,7 @@ class Collected(NamedTuple):
 class RunWay(Protocol):
     """The files of one batch: a run, and the `followers` that `prepare` names."""
 
-    async def prepare(self) -> Prepared:
+    async def prepare(self) -> PreparedRun:
         """Put the inputs in place. OSError and ValueError refuse the first run.
 
         It may be interrupted with a ValueError where it waits.
@@ -137,9 +137,9 @@ class RunWay(Protocol):
         """Return how long it has waited for its caller's files and programs so far."""
 
     def drain(self) -> None:
-        """Tell its witness about all files that the run has lacked so far."""
+        """Tell its recorder about all files that the run has lacked so far."""
 
-    async def collect(self, runs: Sequence[Finished]) -> Sequence[Collected]:
+    async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
         """Keep the wanted results of some runs; after the last, remove what was placed.
 
         After an exception their tasks are requeued.
@@ -152,7 +152,7 @@ class RunWay(Protocol):
 class Workspaces(Protocol):
     """The files of all runs of a node."""
 
-    def open(self, runs: Sequence[Granted], witness: Witness) -> RunWay:
+    def open(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
         """Return the way for the first of some runs, without touching a disk."""
 
     def has_file(self, name: str) -> bool:

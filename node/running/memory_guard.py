@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import Callable, Sequence
 
+from node.kernel import resources
+from node.kernel.processes import ProcessTable
 from node.loop import Loop, clock
-from node.running import resources
 from node.running.execution import Execution
-from node.running.processes import ProcessTable
 from records.ended import OUT_OF_MEMORY
 
 RESERVE_BYTES = 40 << 20  # for the programs of the node, the system and the tasks

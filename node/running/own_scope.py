@@ -19,9 +19,9 @@ import time
 from contextlib import suppress
 from itertools import accumulate
 
+from node.kernel import processes, resources
+from node.kernel.resources import read_kernel_file, read_numbers
 from node.loop import clock
-from node.running import processes, resources
-from node.running.resources import read_kernel_file, read_numbers
 
 WAIT_S = 2.0  # for systemd, which usually needs a few milliseconds
 POLL_S = 0.005

@@ -11,11 +11,12 @@ import sys
 from contextlib import suppress
 from typing import Callable, Container, Mapping, Sequence
 
+from node import program
 from node.futures import LoopFuture
+from node.kernel import processes
 from node.loop import NO_NEWS, Loop
-from node.running import processes
-from node.running.interfaces import UNBOUND, Prepared, SlotBinding
-from node.running.lookout import Lookout
+from node.running.interfaces import UNBOUND, PreparedRun, SlotBinding
+from node.running.sigill_detector import SigillDetector
 from records.compat import NamedTuple
 
 LENGTH, DESCRIPTORS = struct.Struct("I"), struct.Struct("2i")  # as in parent.py
@@ -29,11 +30,10 @@ CODEC = sys.getfilesystemencoding(), sys.getfilesystemencodeerrors()  # as in fs
 # The source arrives over the socket, so that a running node does not depend on its
 # folder, which may be replaced by another version or lie on a server that hangs.
 BOOTSTRAP = "import os; exec(os.read(0, 1 << 16))"
-with open(os.path.join(os.path.dirname(__file__), "parent.py"), "rb") as _file:
-    SOURCE = _file.read()
+SOURCE = program.source_of("node/kernel/parent.py").encode()
 
 
-class Inherited(NamedTuple):
+class InheritedState(NamedTuple):
     """What every task of this node starts with."""
 
     environ: Mapping[str, str]
@@ -51,7 +51,7 @@ class QuickEnd(NamedTuple):
     peak_bytes: int
     at: float  # its start, by the wall clock
     took_s: float
-    folder: str  # see Finished
+    folder: str  # see FinishedRun
     out: bytes
     err: bytes
 
@@ -59,13 +59,15 @@ class QuickEnd(NamedTuple):
 class Slot:
     """One parent process. Its replies go to `on_reply`, split into kind and rest."""
 
-    def __init__(self, loop: Loop, inherited: Inherited, mark: int) -> None:
+    def __init__(self, loop: Loop, inherited: InheritedState, mark: int) -> None:
         """Start the process; raise OSError if that is impossible."""
         self.mark = mark
         self.ready: LoopFuture[None] = LoopFuture()
         self.is_reaper = False  # it reports when a task's last process is gone
         self.binding = UNBOUND
-        self.lookout: Lookout | None = None  # It stays for the life of the process.
+        self.sigill_detector: SigillDetector | None = (
+            None  # It stays for the life of the process.
+        )
         self.is_open = True
         self.is_killed = False  # It may die at any moment, so it gets no more tasks.
         self.on_reply: Callable[[str, str], None] | None = None
@@ -92,12 +94,12 @@ class Slot:
     def suits(self, binding: SlotBinding, is_watched: bool) -> bool:
         """Return whether it can start a task in such a view, or in none."""
         return self.binding in (UNBOUND, binding) and (
-            is_watched or self.lookout is None
+            is_watched or self.sigill_detector is None
         )
 
     def launch(
         self,
-        task: Prepared,
+        task: PreparedRun,
         own: Sequence[Mapping[str, str]],
         outputs: Sequence[int],
         is_merged: bool = False,
@@ -129,7 +131,7 @@ class Slot:
             self._loop.watch(self._socket.fileno(), self.receive, self._send_rest)
 
     def launch_batch(
-        self, task: Prepared, own: Sequence[Mapping[str, str]], is_merged: bool
+        self, task: PreparedRun, own: Sequence[Mapping[str, str]], is_merged: bool
     ) -> None:
         """Ask for a task and its followers to be run, until `cut`."""
         theirs, self._leash = os.pipe()

@@ -15,14 +15,14 @@ from itertools import count
 from typing import Callable, Sequence
 
 from node.futures import spawn
+from node.kernel import processes
+from node.kernel.processes import Process, ProcessTable
 from node.loop import Loop, clock
-from node.running import processes
 from node.running.execution import Execution
-from node.running.interfaces import SlotBinding, Witness
-from node.running.lookout import Lookout
+from node.running.interfaces import LackRecorder, SlotBinding
 from node.running.memory_guard import MemoryGuard
-from node.running.processes import Process, ProcessTable
-from node.running.slots import Inherited, Slot
+from node.running.sigill_detector import SigillDetector
+from node.running.slots import InheritedState, Slot
 
 IDLE_S = 3.0  # an unused slot is kept this long; an idle node has none
 PRESS_S = 0.02  # between two rounds of signals
@@ -41,13 +41,13 @@ MARKED_LINES = (
 class Supervisor:
     """Starts, stops, pauses and measures the processes of tasks."""
 
-    def __init__(self, loop: Loop, inherited: Inherited) -> None:
+    def __init__(self, loop: Loop, inherited: InheritedState) -> None:
         self._loop, self._inherited = loop, inherited
         self._slots: dict[int, Slot] = {}  # by pid, until the process is reaped
         self._idle: dict[Slot, float] = {}  # since when; the most recent one last
         self._executions: dict[Slot, Execution] = {}
         self._helpers: set[int] = set()  # other children that are yet to be reaped
-        self._lookouts: set[int] = set()  # likewise; these end with their slots
+        self._sigill_detectors: set[int] = set()  # likewise; these end with their slots
         self._memory_guard = MemoryGuard(loop, self._living)
         self._freeze_rounds = 0
         self._meter = loop.thread()  # A process's memory map can be locked for long.
@@ -83,11 +83,11 @@ class Supervisor:
         for slot in self._slots.values():
             processes.send_signal(slot.pid, signal.SIGCONT)
             slot.close()
-        for pid in (self.watcher, *self._slots, *self._lookouts):
+        for pid in (self.watcher, *self._slots, *self._sigill_detectors):
             while not os.waitpid(pid, os.WNOHANG)[0] and clock() < until:
                 time.sleep(PRESS_S / 4)
         self._slots.clear()
-        self._lookouts.clear()
+        self._sigill_detectors.clear()
 
     # --- slots ------------------------------------------------------------------------
 
@@ -109,13 +109,13 @@ class Supervisor:
         self._slots[slot.pid] = slot
         return slot
 
-    async def watch(self, slot: Slot, level: int, witness: Witness) -> bool:
+    async def watch(self, slot: Slot, level: int, recorder: LackRecorder) -> bool:
         """Have a slot's illegal instructions reported; return if that is possible."""
-        if slot.lookout is None:
-            slot.lookout = Lookout(self._loop, slot.pid, level)
-            self._lookouts.add(slot.lookout.pid)
-        slot.lookout.witness = witness
-        return await slot.lookout.is_watching
+        if slot.sigill_detector is None:
+            slot.sigill_detector = SigillDetector(self._loop, slot.pid, level)
+            self._sigill_detectors.add(slot.sigill_detector.pid)
+        slot.sigill_detector.recorder = recorder
+        return await slot.sigill_detector.is_watching
 
     def execute(self, slot: Slot, on_news: Callable[[], None]) -> Execution:
         """Follow the task that has just been launched in a slot."""
@@ -126,9 +126,9 @@ class Supervisor:
     def release(self, slot: Slot) -> None:
         """Take a slot back once its task is gone, or was never launched."""
         slot.cut()
-        if slot.lookout is not None:
-            slot.lookout.drain()
-            slot.lookout.witness = None
+        if slot.sigill_detector is not None:
+            slot.sigill_detector.drain()
+            slot.sigill_detector.recorder = None
         execution = self._executions.pop(slot, None)
         has_failed = execution is not None and not execution.is_gone
         if has_failed or slot.binding.is_sealed:
@@ -155,7 +155,7 @@ class Supervisor:
                 self._loop.timers[partial(self._on_stopped, slot)] = clock() + STOPPED_S
             elif pid:
                 self._on_ended(slot, status)
-        for pids in self._helpers, self._lookouts:
+        for pids in self._helpers, self._sigill_detectors:
             pids -= {pid for pid in pids if os.waitpid(pid, os.WNOHANG)[0]}
         if os.waitpid(self.watcher, os.WNOHANG)[0]:  # A task may have killed it.
             os.close(self._lifeline)

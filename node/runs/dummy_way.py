@@ -9,20 +9,26 @@ from functools import partial
 from typing import Callable, Mapping, Sequence
 
 from node.contents.manifest import Entry, Kind
-from node.running.interfaces import Collected, Finished, Granted, Prepared, Witness
-from node.runs.interim import LiveFiles
+from node.running.interfaces import (
+    CollectedRun,
+    FinishedRun,
+    GrantedRun,
+    LackRecorder,
+    PreparedRun,
+)
 from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of, void_by_denial
-from node.runs.staying import Staying
+from node.runs.left_on_node import LeftOnNode
+from node.runs.live_files import LiveFiles
 from node.view.entries import AWAY, CHANGED, WITHHELD, FileRow
-from node.view.known_jobs import KnownJob
 from node.view.places import child_of
-from node.view.view_keeper import ViewKeeper
+from node.view.worker.known_jobs import KnownJob
+from node.view.worker.view_keeper import ViewKeeper
 from node.workspace.dummy_files import EVERYTHING
 from node.workspace.earlier_results import ReceivedResults
 from node.workspace.layout import Layout
+from node.workspace.reusable_workspaces import ReusableWorkspaces
 from node.workspace.run_directory import RunDirectory
 from node.workspace.snapshot import MANIFEST_NAME
-from node.workspace.workspace_slots import WorkspaceSlots
 from records.checks import mapping, sequence, string
 from records.ended import Lack
 from records.needs import File, parse_file
@@ -38,14 +44,18 @@ class DummyWay:
     _job: KnownJob
 
     def __init__(
-        self, slots: WorkspaceSlots, views: ViewKeeper, run: Granted, witness: Witness
+        self,
+        slots: ReusableWorkspaces,
+        views: ViewKeeper,
+        run: GrantedRun,
+        recorder: LackRecorder,
     ) -> None:
-        self._views, self._witness = views, witness
+        self._views, self._recorder = views, recorder
         self._key, self._record = run
         self._directory = RunDirectory(slots, run, Way.PLAIN)
         self._directory.takes_all_results = EARLIER_RESULTS in misses_of(run.record)
         self._is_unsent_result: Callable[[str], bool] = lambda path: False
-        self._staying = Staying({})
+        self._staying = LeftOnNode({})
         self._watched = -1  # the descriptor of its dummies' events
         self._supplied: Sequence[File] = ()  # what the caller has stored in their place
         self._withheld: Mapping[str, str] = {}  # at home: where those are, by path
@@ -53,7 +63,7 @@ class DummyWay:
 
     # --- before the run ---------------------------------------------------------------
 
-    async def prepare(self) -> Prepared:
+    async def prepare(self) -> PreparedRun:
         """Fetch what earlier runs have missed, then build the workspace."""
         directory = self._directory
         job = self._job = await self._views.job_of(self._record, self._key)
@@ -65,7 +75,7 @@ class DummyWay:
         lay_out = partial(self._lay_out, received)
         void = await directory.fill(lay_out, directory.build, received)
         if void is not None:
-            self._witness.note(void.what, void.kind)
+            self._recorder.note(void.what, void.kind)
             return directory.prepared()
         if self._withheld:
             for path in await directory.slot.thread.submit(self._outdated):
@@ -73,7 +83,7 @@ class DummyWay:
         paths = [] if job.is_local else job.index.scope.scratch_in_code()
         if paths:
             self._staying = await directory.slot.thread.submit(
-                Staying, dict(zip(paths, paths))
+                LeftOnNode, dict(zip(paths, paths))
             )
         self._watched = directory.slot.workspace.dummies.fd
         if self._watched >= 0:
@@ -86,7 +96,7 @@ class DummyWay:
         kind, what = void_by_denial(
             why, path, self._record, scope, is_unsent, Way.PLAIN
         )
-        self._witness.note(what, kind)
+        self._recorder.note(what, kind)
 
     async def _fetch_missed(self, job: KnownJob) -> None:
         own = [path for path in misses_of(self._record) if path != EARLIER_RESULTS]
@@ -168,23 +178,23 @@ class DummyWay:
 
     def _on_used(self, path: str) -> None:
         job = self._job
-        if path and self._witness.void is None:
+        if path and self._recorder.void is None:
             (job.missed_often if path in job.missed_once else job.missed_once).add(path)
             is_result = self._is_unsent_result(path)
-            self._witness.note(EARLIER_RESULTS if is_result else path, Lack.FILE)
+            self._recorder.note(EARLIER_RESULTS if is_result else path, Lack.FILE)
 
     def live_files(self) -> LiveFiles:
         """Return where the run's files are while it is in progress."""
         return LiveFiles(self._directory)
 
-    async def collect(self, runs: Sequence[Finished]) -> Sequence[Collected]:
+    async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
         """Look at the dummies once more, and capture the result if it counts."""
         self._unwatch()
         used, collected = await self._directory.finish(partial(self._capture, *runs))
         self._on_used(used)
-        return [collected._replace(void=self._witness.void)]
+        return [collected._replace(void=self._recorder.void)]
 
-    def _capture(self, run: Finished) -> tuple[str, Collected]:
+    def _capture(self, run: FinishedRun) -> tuple[str, CollectedRun]:
         directory, workspace = self._directory, self._directory.slot.workspace
         dummies = workspace.dummies
         used = dummies.used() if dummies.signatures else ""

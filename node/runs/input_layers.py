@@ -16,9 +16,9 @@ from typing import Mapping, Sequence
 
 from node.contents.manifest import Entry, Kind, Manifest
 from node.contents.repositories import is_store
-from node.view import lending
-from node.view.known_jobs import KnownJob
-from node.view.upper_layers import seal_complete
+from node.view.worker import lending
+from node.view.worker.known_jobs import KnownJob
+from node.view.writes.upper_layers import seal_complete
 from node.workspace.layout import NO_MANIFEST, Layout
 from node.workspace.lower_layers import LowerLayer, SharedLayer
 from node.workspace.run_directory import RunDirectory
@@ -86,7 +86,7 @@ class InputLayers:
         submitter = tasks[0].needs.submitter
         if submitter is None or submitter.is_pool or not tasks[0].label:
             return None
-        # Its own programs would have to be examined; see sentry.py.
+        # Its own programs would have to be examined; see missing_programs.py.
         if submitter.runs_files and not way.has_callers_programs:
             return None
         if job.rewrites_files or job.written or job.hides_inputs:

@@ -17,29 +17,11 @@ import conditions
 from node.contents import sqlite_files
 from node.contents.manifest import Entry, Kind
 from node.contents.repositories import root_of
-from node.view.directory_index import Scope
-from node.view.upper_layers import DirectoryLayer, OutsideLayer
+from node.runs.live_files import LiveFiles, OutsidePart
+from node.view.writes.upper_layers import DirectoryLayer, OutsideLayer
 from node.workspace.changes import Changes
 from node.workspace.result_capture import CapturedResult
-from node.workspace.run_directory import RunDirectory
 from node.workspace.workspace import WorkspaceDirectory
-from records.compat import NamedTuple
-
-
-class OutsidePart(NamedTuple):
-    """The upper layer of a full view's root."""
-
-    workspace: WorkspaceDirectory
-    lower: str
-    scope: Scope
-
-
-class LiveFiles(NamedTuple):
-    """The files of a run that is in progress."""
-
-    directory: RunDirectory
-    lowers: Sequence[str] = ()  # of its view of the directory
-    outside: OutsidePart | None = None
 
 
 class Interim:

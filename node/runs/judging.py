@@ -12,12 +12,12 @@ from typing import Sequence
 from node.loop import Loop
 from node.running.disks import FRESH_S, NO_SPACE, DiskWatch, describe
 from node.running.execution import Execution
-from node.running.interfaces import UNMOUNTED, Collected, Finished
+from node.running.interfaces import UNMOUNTED, CollectedRun, FinishedRun
 from node.running.slots import QuickEnd
 from node.running.storage_guard import StorageGuard
 from node.runs.local_runs import LocalRun, RunBatch
+from node.software.missing_programs import MissingProgramDetector
 from node.software.old_processor import refusal_in
-from node.software.sentry import Sentry
 from records.compat import NamedTuple
 from records.ended import CROWDED, DELETED, CauseKind, Ended, Lack, Void, was_returned
 from records.record import NO_CONTENT, Content, Record
@@ -32,12 +32,12 @@ PARENT_LOST = "the parent process of its range has ended"
 NO_ROOM = "it has run out of room for files, on a machine without a disk"
 
 
-class Case(NamedTuple):
+class EndingRun(NamedTuple):
     """A run, with its end as far as that is known before its files are."""
 
     run: LocalRun
     ended: Ended
-    files: Finished
+    files: FinishedRun
 
 
 class Judge:
@@ -51,11 +51,15 @@ class Judge:
         self,
         loop: Loop,
         killed: dict[str, str],
-        sentry: Sentry,
+        program_detector: MissingProgramDetector,
         disks: DiskWatch,
         guard: StorageGuard | None,
     ) -> None:
-        self._killed, self._sentry, self._disks = killed, sentry, disks
+        self._killed, self._program_detector, self._disks = (
+            killed,
+            program_detector,
+            disks,
+        )
         self._guard = guard
         self._keeper = loop.thread()
         # A thread starts at its first use. Later, tasks may use up all processes.
@@ -90,7 +94,7 @@ class Judge:
 
     # --- before the files are collected -----------------------------------------------
 
-    def _quick_case(self, batch: RunBatch, run: LocalRun, end: QuickEnd) -> Case:
+    def _quick_case(self, batch: RunBatch, run: LocalRun, end: QuickEnd) -> EndingRun:
         cause = run.capture.errors.last_line() if end.exit else ""
         times = end.at, end.at + end.took_s, end.took_s
         ended = Ended(
@@ -98,9 +102,9 @@ class Judge:
         )
         ended = ended._replace(void=_refusal_of_processor(batch, run))
         files = self._finished(run, ended)._replace(is_last=False, folder=end.folder)
-        return Case(run, ended, files)
+        return EndingRun(run, ended, files)
 
-    async def _last_case(self, batch: RunBatch, execution: Execution) -> Case:
+    async def _last_case(self, batch: RunBatch, execution: Execution) -> EndingRun:
         run, watch, capture = batch.run, batch.watch, batch.run.capture
         code, cause = execution.exit or 0, execution.cause
         if capture.error is not None:
@@ -118,7 +122,9 @@ class Judge:
         if execution.disturbance:
             self._killed.setdefault(run.key, execution.disturbance)
         if watch.setting.catalog:
-            difference = await self._sentry.read_errors(watch, capture.errors.excerpt())
+            difference = await self._program_detector.read_errors(
+                watch, capture.errors.excerpt()
+            )
             ended = ended._replace(difference=difference)
         void = watch.void or _refusal_of_processor(batch, run)
         ended, notes = ended._replace(void=void), []
@@ -131,18 +137,18 @@ class Judge:
             unrenamed=execution.unrenamed,
             may_lack_a_rename=execution.may_lack_a_rename,
         )
-        return Case(run, ended, files)
+        return EndingRun(run, ended, files)
 
-    def _finished(self, run: LocalRun, ended: Ended) -> Finished:
+    def _finished(self, run: LocalRun, ended: Ended) -> FinishedRun:
         is_requeued = self._killed.get(run.key, DELETED) != DELETED
         # The executor accepts a success that was quicker than the order to stop.
         is_wanted = ended.void is None and not (is_requeued and ended.exit)
         errors = run.capture.errors.excerpt()
-        return Finished(
+        return FinishedRun(
             run.key, run.record, not ended.exit, errors, ended.at, ended.took, is_wanted
         )
 
-    def _has_lacked_room(self, batch: RunBatch, case: Case) -> bool:
+    def _has_lacked_room(self, batch: RunBatch, case: EndingRun) -> bool:
         """A pool judges each call by itself, since its worker lives on."""
         submitter = case.run.record.needs.submitter
         if not (self._guard and submitter) or submitter.is_pool or case.ended.void:
@@ -150,10 +156,10 @@ class Judge:
         has_said = NO_SPACE in case.files.errors or _has_run_out_of_space(case)
         return has_said or self._guard.was_full(batch.age_s)
 
-    async def _void_for_room(self, case: Case) -> Case:
+    async def _void_for_room(self, case: EndingRun) -> EndingRun:
         await self._disks.yield_room(sum(f.size for f in case.run.record.needs.files))
         ended = case.ended._replace(void=Void(Lack.ROOM, NO_ROOM))
-        return Case(case.run, ended, case.files._replace(is_wanted=False))
+        return EndingRun(case.run, ended, case.files._replace(is_wanted=False))
 
     async def _was_crowded_out(self, record: Record) -> bool:
         """Return whether a task deserves one more run because the store took its room.
@@ -169,16 +175,16 @@ class Judge:
     # --- with the files ---------------------------------------------------------------
 
     async def _collect(
-        self, batch: RunBatch, cases: Sequence[Case]
-    ) -> Sequence[Collected]:
+        self, batch: RunBatch, cases: Sequence[EndingRun]
+    ) -> Sequence[CollectedRun]:
         try:
             return await batch.way.collect([self._current(case) for case in cases])
         except Exception as error:  # Whatever it is, the runs must end.
             return [
-                Collected(failure=self._not_kept(each.run, error)) for each in cases
+                CollectedRun(failure=self._not_kept(each.run, error)) for each in cases
             ]
 
-    def _current(self, case: Case) -> Finished:
+    def _current(self, case: EndingRun) -> FinishedRun:
         """A run that was crowded out has been requeued since its case was made."""
         is_crowded = self._killed.get(case.run.key) == CROWDED
         return case.files._replace(is_wanted=False) if is_crowded else case.files
@@ -189,7 +195,11 @@ class Judge:
         return why
 
     async def _with_outputs(
-        self, run: LocalRun, ended: Ended, collected: Collected, small: dict[str, bytes]
+        self,
+        run: LocalRun,
+        ended: Ended,
+        collected: CollectedRun,
+        small: dict[str, bytes],
     ) -> Ended:
         """Add a run's outputs and results to its end, and its small ones to `small`."""
         try:
@@ -229,7 +239,7 @@ def _refusal_of_processor(batch: RunBatch, run: LocalRun) -> Void | None:
     return refusal_in(run.capture.errors.excerpt()) if batch.watch.is_on_older else None
 
 
-def _with_evidence(ended: Ended, collected: Collected, other_build: str) -> Ended:
+def _with_evidence(ended: Ended, collected: CollectedRun, other_build: str) -> Ended:
     """Add what a run lacked, or how this machine differs. A lack is a failure."""
     void = collected.void or ended.void
     if void is not None:
@@ -244,7 +254,7 @@ def _with_evidence(ended: Ended, collected: Collected, other_build: str) -> Ende
     )
 
 
-def _has_run_out_of_space(case: Case) -> bool:
+def _has_run_out_of_space(case: EndingRun) -> bool:
     """Return whether a run failed on a full disk, by our error or by its command's."""
     error, ended = case.run.capture.error, case.ended
     if error is not None:

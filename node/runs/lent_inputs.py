@@ -17,9 +17,9 @@ from node.contents.manifest import Entry
 from node.contents.originals import look_at
 from node.errors import FileChanged
 from node.runs.lacks import void_by_touch
-from node.view import lending
 from node.view.entries import AT_CALLER
-from node.view.known_jobs import KnownJob
+from node.view.worker import lending
+from node.view.worker.known_jobs import KnownJob
 from records.ended import INPUT_CHANGED, Lack, Void
 from records.record import Record
 

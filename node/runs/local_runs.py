@@ -4,7 +4,7 @@ A *range* is the runs that were granted together and take turns on the same core
 cluster/scheduling/ranges.py. Most ranges have one run. A *batch* is as many runs of a
 range as their way can prepare at once. A slot starts them one after the other, without
 asking the node. Only the last of them is watched, paused or stopped: whatever concerns
-one that is in progress first makes it the last (node/running/parent.py).
+one that is in progress first makes it the last (node/kernel/parent.py).
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from typing import Mapping, Sequence
 from node.futures import Activity, Event
 from node.loop import Loop, clock
 from node.running.execution import Execution
-from node.running.interfaces import Granted, Workspaces
+from node.running.interfaces import GrantedRun, Workspaces
 from node.running.output_capture import OutputCapture
 from node.running.slots import QuickEnd
-from node.software.sentry import Watch
+from node.software.missing_programs import SoftwareCheck
 from records.ended import Ended
 from records.record import Record
 
@@ -51,9 +51,9 @@ class RunBatch:
     def __init__(self, of: LocalRange, workspaces: Workspaces, loop: Loop) -> None:
         self.range = of
         self.changed = Event(loop.timers)  # it has printed, or is gone, or was closed
-        self.watch = Watch(self._on_lack)
+        self.watch = SoftwareCheck(self._on_lack)
         self.way = workspaces.open(
-            [Granted(r.key, r.record) for r in of.waiting], self.watch
+            [GrantedRun(r.key, r.record) for r in of.waiting], self.watch
         )
         self.run = of.waiting.pop(0)  # the first; later, the last
         self.followers: list[LocalRun] = []  # launched, until the last run is known

@@ -13,7 +13,13 @@ from typing import Sequence
 
 from node.errors import FileChanged, words
 from node.futures import spawn
-from node.running.interfaces import Collected, Finished, Prepared, RunWay, Witness
+from node.running.interfaces import (
+    CollectedRun,
+    FinishedRun,
+    LackRecorder,
+    PreparedRun,
+    RunWay,
+)
 from node.runs.lacks import void_by_touch
 from node.workspace.run_files import RunFiles
 from records.ended import INPUT_CHANGED, Lack, Void
@@ -30,13 +36,13 @@ class PipedInput:
         files: RunFiles,
         record: Record,
         piece: File,
-        witness: Witness,
+        recorder: LackRecorder,
     ) -> None:
-        self._way, self._files, self._witness = way, files, witness
+        self._way, self._files, self._recorder = way, files, recorder
         self._record, self._piece = record, piece
         self._reader: int | None = None  # of the pipe, until the run is over
 
-    async def prepare(self) -> Prepared:
+    async def prepare(self) -> PreparedRun:
         """Prepare the way, and begin to fill the pipe."""
         task = await self._way.prepare()
         self._reader, writer = os.pipe()
@@ -49,7 +55,7 @@ class PipedInput:
         except Exception as error:  # Whatever it is, the input is incomplete.
             if self._reader is not None:
                 void = self._void_by(error)
-                self._witness.note(void.what, void.kind)
+                self._recorder.note(void.what, void.kind)
         finally:
             os.close(writer)
 
@@ -81,7 +87,7 @@ class PipedInput:
         """Have the way report what the run has lacked."""
         self._way.drain()
 
-    async def collect(self, runs: Sequence[Finished]) -> Sequence[Collected]:
+    async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
         """End the copying, and have the way keep the results."""
         self._close()
         return await self._way.collect(runs)

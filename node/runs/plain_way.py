@@ -10,23 +10,31 @@ from functools import partial
 from typing import Sequence
 
 from leoronic.inputs.tree import as_task_sees
-from node.running.interfaces import Collected, Finished, Granted, Prepared, Witness
-from node.runs.interim import LiveFiles
+from node.running.interfaces import (
+    CollectedRun,
+    FinishedRun,
+    GrantedRun,
+    LackRecorder,
+    PreparedRun,
+)
+from node.runs.live_files import LiveFiles
+from node.workspace.reusable_workspaces import ReusableWorkspaces
 from node.workspace.run_directory import RunDirectory
 from node.workspace.snapshot import layers_of
-from node.workspace.workspace_slots import WorkspaceSlots
 from records.ways import Way
 
 
 class PlainWay:
     """The files of one run."""
 
-    def __init__(self, slots: WorkspaceSlots, run: Granted, witness: Witness) -> None:
-        self._witness = witness
+    def __init__(
+        self, slots: ReusableWorkspaces, run: GrantedRun, recorder: LackRecorder
+    ) -> None:
+        self._recorder = recorder
         self._directory, self._record = RunDirectory(slots, run, Way.PLAIN), run.record
         self.discard = self._directory.discard
 
-    async def prepare(self) -> Prepared:
+    async def prepare(self) -> PreparedRun:
         """Build the workspace from the inputs and the results of earlier tasks."""
         directory, needs = self._directory, self._record.needs
         received = await directory.take(as_task_sees(self._record.home.directory))
@@ -35,7 +43,7 @@ class PlainWay:
             lay_out = partial(directory.lay_out, received)
             void = await directory.fill(lay_out, directory.build, received)
             if void is not None:
-                self._witness.note(void.what, void.kind)
+                self._recorder.note(void.what, void.kind)
         return directory.prepared()
 
     def fetching_s(self) -> float:
@@ -49,11 +57,11 @@ class PlainWay:
         """Return where the run's files are while it is in progress."""
         return LiveFiles(self._directory)
 
-    async def collect(self, runs: Sequence[Finished]) -> Sequence[Collected]:
+    async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
         """Capture the result if it is wanted, then clear or remove the workspace."""
         return [await self._directory.finish(partial(self._capture, *runs))]
 
-    def _capture(self, run: Finished) -> Collected:
+    def _capture(self, run: FinishedRun) -> CollectedRun:
         directory, workspace = self._directory, self._directory.slot.workspace
         changes = directory.changes(run, workspace)
         return directory.store(run, changes, directory.capture_at(workspace.path))

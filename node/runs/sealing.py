@@ -7,18 +7,18 @@ import os
 
 from leoronic.inputs.remote_mounts import RemoteMounts
 from node import program
-from node.running.interfaces import Granted, Sealing
-from node.view.known_jobs import KnownJob
+from node.running.interfaces import GrantedRun, Sealing
 from node.view.seal.path_rules import SealPlan
+from node.view.worker.known_jobs import KnownJob
 from records.ways import Way, way_of
 
 # Each imports only those before it.
 PATHS = (
-    "node/view/entering.py",
-    "node/view/renaming.py",
+    "node/kernel/namespaces.py",
+    "node/kernel/rename_filter.py",
     "node/workspace/cache_names.py",
     "node/view/places.py",
-    "node/view/seal/call_filter.py",
+    "node/kernel/call_filter.py",
     "node/view/seal/path_rules.py",
     "node/view/seal/call_rules.py",
     "node/view/seal/seal_listener.py",
@@ -26,7 +26,9 @@ PATHS = (
 MODULES = [(path[:-3].replace("/", "."), program.source_of(path)) for path in PATHS]
 
 
-def sealing_for(copy: Granted, job: KnownJob, state: str, sets_tmpdir: bool) -> Sealing:
+def sealing_for(
+    copy: GrantedRun, job: KnownJob, state: str, sets_tmpdir: bool
+) -> Sealing:
     """In a thread: return the seal for a copy of one of a job's tasks."""
     scope, submitter = job.index.scope, copy.record.needs.submitter
     originals = copy.record.rivals(copy.key)

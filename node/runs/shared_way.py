@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Sequence
 
-from node.running.interfaces import Collected, Finished, Granted, Prepared
+from node.running.interfaces import CollectedRun, FinishedRun, GrantedRun, PreparedRun
 from node.workspace.copies import run_name
 from node.workspace.copy_names import renames, unique_name
 from node.workspace.reuse import is_worth_keeping
@@ -15,11 +15,11 @@ from node.workspace.run_files import LINGER_LARGE_S, RunFiles
 class SharedWay:
     """The files of one run."""
 
-    def __init__(self, files: RunFiles, run: Granted) -> None:
+    def __init__(self, files: RunFiles, run: GrantedRun) -> None:
         self._files, self._name, self._record = files, run_name(run.key), run.record
         self._is_discarded = False
 
-    async def prepare(self) -> Prepared:
+    async def prepare(self) -> PreparedRun:
         """Copy its FILES, and put their unique names into its command."""
         files, needs, command = self._files, self._record.needs, self._record.command
         if files.trial is not None:
@@ -31,7 +31,7 @@ class SharedWay:
             names = [file.name for file in needs.files]
             unique = [unique_name(self._name, *each) for each in enumerate(names)]
             command, _ = renames(command, names, unique.__getitem__)
-        return Prepared(files.directory, command)
+        return PreparedRun(files.directory, command)
 
     def fetching_s(self) -> float:
         """Return 0, since it fetches nothing while it runs."""
@@ -40,7 +40,7 @@ class SharedWay:
     def drain(self) -> None:
         """Do nothing: it cannot tell whether it lacks a file."""
 
-    async def collect(self, runs: Sequence[Finished]) -> Sequence[Collected]:
+    async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
         """Remove or recycle the copies. What the task wrote stays where it is."""
         files, own = self._files, self._record.needs.files
         keep = files.expects_more(self._record)
@@ -53,7 +53,7 @@ class SharedWay:
             await files.copier.submit(files.copies.remove, self._name, True)
         if not keep and files.remove_idle_copies in files.loop.timers:
             await files.remove_idle_copies()
-        return [Collected()]
+        return [CollectedRun()]
 
     def discard(self) -> None:
         """Stop copying, and remove the copies."""

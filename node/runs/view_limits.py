@@ -1,10 +1,11 @@
 """What a run has met that no view can do, and what follows from that. May block.
 
-A set-id program makes the run void. So does a refused rename (renaming.py), such as the
-exchange of two names across the directory's border. A failure is checked if it came at
-a change of owner, at a hard link across that border, after a signal had interrupted a
-rename, or because tar found a folder renumbered. An interrupted rename in a run that
-succeeds is reported. The files of a task that fails at a limit still come home.
+A set-id program makes the run void. So does a refused rename (rename_filter.py), such
+as the exchange of two names across the directory's border. A failure is checked if it
+came at a change of owner, at a hard link across that border, after a signal had
+interrupted a rename, or because tar found a folder renumbered. An interrupted rename in
+a run that succeeds is reported. The files of a task that fails at a limit still come
+home.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import re
 
 from node.contents.delivery_notes import abridged
 from node.contents.filesystem import status_of
-from node.running.interfaces import Finished
+from node.running.interfaces import FinishedRun
 from node.view.directory_index import Scope
 from node.view.places import is_nodes
 from records.ended import Lack, Void
@@ -35,7 +36,7 @@ INTERRUPTED = (
 TICK_S = 0.01  # The times of files may lag behind the clock by this much.
 
 
-def sign_in(run: Finished) -> str:
+def sign_in(run: FinishedRun) -> str:
     """Return the limit of a view that a run may have met, or ''."""
     if SET_ID_ERROR.search(run.errors) and os.geteuid():
         return "a set-id program"
@@ -45,7 +46,7 @@ def sign_in(run: Finished) -> str:
     return next(found, "an interrupted rename" if run.may_lack_a_rename else "")
 
 
-def void_by_limit(run: Finished, way: Way) -> Void | None:
+def void_by_limit(run: FinishedRun, way: Way) -> Void | None:
     """Return what a run has lacked by a limit. In a full view, a sign is not enough."""
     if run.unrenamed:
         kind = Lack.HOME if way is Way.FULL else Lack.NO_VIEW
@@ -56,7 +57,7 @@ def void_by_limit(run: Finished, way: Way) -> Void | None:
     return Void(Lack.NO_VIEW, f"it met {sign} in a view") if sign else None
 
 
-def as_last_resort(void: Void, run: Finished, scope: Scope) -> Void:
+def as_last_resort(void: Void, run: FinishedRun, scope: Scope) -> Void:
     """Make a limit on the caller's machine final, if no plain workspace may follow."""
     written = _written(scope, int((run.at - TICK_S) * 1e9))
     submitter = run.record.needs.submitter

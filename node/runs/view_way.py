@@ -18,29 +18,30 @@ from node.contents.filesystem import remove_tree
 from node.contents.manifest import Entry, InodeFate, Item, Kind
 from node.contents.repositories import root_of
 from node.running.interfaces import (
-    Collected,
-    Finished,
-    Granted,
-    Prepared,
+    CollectedRun,
+    FinishedRun,
+    GrantedRun,
+    LackRecorder,
+    PreparedRun,
     Undoing,
     ViewEntry,
-    Witness,
 )
 from node.runs import view_limits
 from node.runs.input_layers import InputLayers, may_follow
-from node.runs.interim import LiveFiles, OutsidePart
 from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of
+from node.runs.left_on_node import LeftOnNode
 from node.runs.lent_inputs import LentInputs
+from node.runs.live_files import LiveFiles, OutsidePart
 from node.runs.sealing import sealing_for
-from node.runs.staying import Staying
-from node.runs.view_visit import Account, Visit
-from node.view import lending, upper_layers
+from node.runs.view_session import ViewReport, ViewSession
 from node.view.directory_index import Scope
-from node.view.outside_files import OutsideFiles
 from node.view.places import is_within
-from node.view.upper_layers import DirectoryLayer
 from node.view.view_frames import Head
-from node.view.view_keeper import ViewKeeper
+from node.view.worker import lending
+from node.view.worker.view_keeper import ViewKeeper
+from node.view.writes import upper_layers
+from node.view.writes.outside_files import OutsideFiles
+from node.view.writes.upper_layers import DirectoryLayer
 from node.workspace.changes import Changes
 from node.workspace.earlier_results import ReceivedResults
 from node.workspace.layout import NO_RESULTS, Layout
@@ -60,19 +61,19 @@ LENT_FROM = 200  # inputs of a call without a label
 
 
 SOURCES = [
-    program.source_of("node/view/entering.py"),
-    program.source_of("node/view/renaming.py"),
+    program.source_of("node/kernel/namespaces.py"),
+    program.source_of("node/kernel/rename_filter.py"),
 ]
-UNDOING = program.source_of("node/view/undoing.py")
+UNDOING = program.source_of("node/view/writes/undoing.py")
 
 
 class ViewWay:
     """The files of a run, and of those after it that can share its view."""
 
     def __init__(
-        self, views: ViewKeeper, runs: Sequence[Granted], witness: Witness
+        self, views: ViewKeeper, runs: Sequence[GrantedRun], recorder: LackRecorder
     ) -> None:
-        self._visit, self._witness = Visit(views, runs[0], witness), witness
+        self._visit, self._recorder = ViewSession(views, runs[0], recorder), recorder
         self._runs, self._record, self._way = runs, runs[0].record, self._visit.way
         self._directory = RunDirectory(views.slots, runs[0], self._way)
         self._directory.takes_all_results = EARLIER_RESULTS in misses_of(self._record)
@@ -82,7 +83,7 @@ class ViewWay:
         self._earlier = NO_RESULTS.latest  # the results of earlier tasks
         self._lowers: list[str] = []  # of the directory, the highest first
         self._lower_root = ""
-        self._staying = Staying({})
+        self._staying = LeftOnNode({})
         self._state = views.state_directory
         self._has_dropped = False
         self._collected = 0  # runs
@@ -90,7 +91,7 @@ class ViewWay:
 
     # --- before the runs --------------------------------------------------------------
 
-    async def prepare(self) -> Prepared:
+    async def prepare(self) -> PreparedRun:
         """Build the workspace, and have the server show the caller's files."""
         visit, directory = self._visit, self._directory
         await visit.attach()
@@ -101,7 +102,7 @@ class ViewWay:
         lay_out = partial(self._lay_out, received)
         void = await directory.fill(lay_out, self._build, received, outside)
         if void is not None:
-            self._witness.note(void.what, void.kind)
+            self._recorder.note(void.what, void.kind)
             return directory.prepared()
         if visit.admission is None:
             await visit.begin(self._earlier)
@@ -113,7 +114,7 @@ class ViewWay:
             path: string(each) for path, each in mapping(plan["staying"]).items()
         }
         if staying:
-            self._staying = await directory.slot.thread.submit(Staying, staying)
+            self._staying = await directory.slot.thread.submit(LeftOnNode, staying)
         self._lent = LentInputs(
             directory.files.contents, visit.job, lent, self._lends_all
         )
@@ -142,7 +143,7 @@ class ViewWay:
             lent.begin, self._record, through
         )
         if void is not None:
-            self._witness.note(void.what, void.kind)
+            self._recorder.note(void.what, void.kind)
 
     async def _receive_outside(
         self, received: ReceivedResults | None
@@ -228,7 +229,7 @@ class ViewWay:
             SOURCES, visit.server.pid, slot.folder, steps, overlays, self._way, undoing
         )
 
-    def _in_view(self, task: Prepared, view: ViewEntry) -> Prepared:
+    def _in_view(self, task: PreparedRun, view: ViewEntry) -> PreparedRun:
         scope, is_callers = self._visit.job.index.scope, self._way.has_callers_programs
         shown = scope.shown if is_callers else scope.directory
         variables = {**task.variables, "LEORONIC_WORKSPACE": shown, "PWD": shown}
@@ -263,19 +264,19 @@ class ViewWay:
         outside = OutsidePart(layer, self._lower_root, scope) if layer else None
         return LiveFiles(self._directory, self._lowers, outside)
 
-    async def collect(self, runs: Sequence[Finished]) -> Sequence[Collected]:
+    async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
         """Hear the last denials, capture the results, and perhaps start a trace."""
         visit, directory, is_over = self._visit, self._directory, runs[-1].is_last
-        account, silence = Account(), None
+        account, silence = ViewReport(), None
         try:
             if visit.admission is not None:
                 has_succeeded = any(run.has_succeeded and run.is_wanted for run in runs)
                 account = await visit.account(has_succeeded)
         except OSError:
             silence = visit.void_by_silence()
-        voids = [(run.is_last and self._witness.void) or silence for run in runs]
+        voids = [(run.is_last and self._recorder.void) or silence for run in runs]
 
-        def capture_all() -> list[Collected]:
+        def capture_all() -> list[CollectedRun]:
             return list(map(self._capture, runs, voids))
 
         try:
@@ -308,7 +309,7 @@ class ViewWay:
         else:
             job.batch_length = max(job.batch_length, BATCH_GROWTH * prepared)
 
-    def _capture(self, run: Finished, void: Void | None) -> Collected:
+    def _capture(self, run: FinishedRun, void: Void | None) -> CollectedRun:
         """In the thread: keep what a run has written, unless it is or becomes void."""
         directory, sign = self._directory, view_limits.sign_in(run)
         workspace = directory.slot.workspace
@@ -328,7 +329,7 @@ class ViewWay:
             if has_written:
                 void = void or self._read_layers(run, workspace)
             if void:
-                return Collected(void=void)
+                return CollectedRun(void=void)
             directory.notes += self._staying.notes(self._visit.grant.get("node", ""))
             capture = directory.capture_at(workspace.path)
             capture.root = self._outside.path
@@ -344,7 +345,9 @@ class ViewWay:
         """Whether it has had a view on the caller's machine, where all else is real."""
         return self._way is Way.LOCAL and bool(self._lowers)
 
-    def _read_layers(self, run: Finished, workspace: WorkspaceDirectory) -> Void | None:
+    def _read_layers(
+        self, run: FinishedRun, workspace: WorkspaceDirectory
+    ) -> Void | None:
         """Complete the baseline of a workspace, and look at the writes outside."""
         given = self._layers.entries if self._layers else workspace.lent
         if self._layers is not None:
@@ -360,7 +363,7 @@ class ViewWay:
             is_outside_read = run.is_last and self._way is Way.FULL
             return self._read_outside() if is_outside_read else None
         except OSError:
-            return self._witness.void or self._visit.void_by_silence()
+            return self._recorder.void or self._visit.void_by_silence()
 
     def _read_outside(self) -> Void | None:
         scope, notes = self._visit.job.index.scope, self._directory.notes
@@ -374,7 +377,9 @@ class ViewWay:
         changed = scope.shown_path(layer.changed)
         return Void(Lack.HOME, f"it changes {changed}, which is outside the directory")
 
-    def _changes(self, run: Finished, workspace: WorkspaceDirectory) -> Changes | None:
+    def _changes(
+        self, run: FinishedRun, workspace: WorkspaceDirectory
+    ) -> Changes | None:
         """Return what is to go home."""
         changes, given = (
             self._directory.changes(run, workspace),
@@ -405,7 +410,7 @@ def _as_typed(record: Record) -> str:
     return record.needs.typed or record.command
 
 
-def _unchanged(run: Finished) -> Changes | None:
+def _unchanged(run: FinishedRun) -> Changes | None:
     return Changes([], [], [], {}, [], {}) if run.is_wanted else None
 
 

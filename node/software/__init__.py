@@ -3,6 +3,6 @@
 elf, system, probing  what this machine has
 profile               what the submitter has, as contents that travel with a job
 job_setting           what follows from the two for a run
-stubs, tripwire       noticing that a run calls for something that is missing
-sentry                all of this, for the sandbox
+stubs, open detector       noticing that a run calls for something that is missing
+detector                all of this, for the sandbox
 """

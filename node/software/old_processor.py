@@ -2,15 +2,16 @@
 
 A program that is too new for it ends in one of two ways, and either makes the run void:
 
-1. It gets SIGILL, or its loader refuses it. A lookout sees that (node/running/).
+1. It gets SIGILL, or its loader refuses it. sigill_detector.py sees that.
 2. It checks the processor itself, and says so on stderr.
 
-Under ptrace nothing gains rights, so a run without a view has no lookout if it names
-a set-id program or asks for the machine's own programs, unless it brings machine code.
+Under ptrace nothing gains rights, so a run without a view has no SIGILL detector if it
+names a set-id program or asks for the machine's own programs, unless it brings machine
+code.
 
 The loader's refusal is a mark for a newer level of x86-64; the refusals on stderr are
-those of glibc, Go and NumPy. A lookout slows starts and signals, but not computing. A
-machine with all of the submitter's instruction sets needs none.
+those of glibc, Go and NumPy. A SIGILL detector slows starts and signals, but not
+computing. A machine with all of the submitter's instruction sets needs none.
 """
 
 from __future__ import annotations
@@ -18,12 +19,13 @@ from __future__ import annotations
 import os
 import re
 
-from node.running.interfaces import Prepared
+from node.running.interfaces import PreparedRun
 from node.software.elf import read_binary
 from records.ended import Lack, Void
 from records.submitter import NODE, Submitter
 
-# A pool's worker has a monitor of its own. This variable makes that one the lookout.
+# A pool's worker has a monitor of its own. This variable makes that one the SIGILL
+# detector.
 POOL_VARIABLE = "LEORONIC_OLDER_PROCESSOR"
 UNWATCHED = "programs that it cannot watch, since ptrace is not allowed there"
 # How glibc, Go and NumPy refuse a processor. The first group is the program, if known.
@@ -41,7 +43,7 @@ def refusal_in(errors: str) -> Void | None:
     return found and Void(Lack.PROCESSOR, found[1] or found[2] or "a program")
 
 
-def brings_binaries(task: Prepared) -> bool:
+def brings_binaries(task: PreparedRun) -> bool:
     """In a thread: return whether a run has machine code of its submitter's."""
     if task.view is not None and task.view.way.has_callers_programs:
         return True
@@ -49,7 +51,7 @@ def brings_binaries(task: Prepared) -> bool:
     return any(read_binary(os.path.join(top, path)) for path in task.executables)
 
 
-def may_use_privileges(submitter: Submitter, task: Prepared) -> bool:
+def may_use_privileges(submitter: Submitter, task: PreparedRun) -> bool:
     """Return whether a run is to have this machine as it is, sudo included."""
     is_asked = submitter.is_for_one_machine or submitter.programs == NODE
     return task.view is None and (is_asked or submitter.calls_set_id)

@@ -8,7 +8,7 @@ import re
 import sys
 from functools import lru_cache
 
-from node.running.resources import read_kernel_file
+from node.kernel.resources import read_kernel_file
 from node.software.elf import ARCHITECTURES, read_binary
 from records import features
 

@@ -45,7 +45,7 @@ NEARLY_FULL_BYTES = 1 << 30  # less than this, and less than 5% of the disk, is 
 T = TypeVar("T")
 
 
-class StockListener(Protocol):
+class ContentListener(Protocol):
     """The core's view of which contents are here."""
 
     def on_stored(self, digest: str, size: int) -> None:
@@ -69,7 +69,7 @@ class StoreListener(Protocol):
         """The tasks."""
 
     @property
-    def stock(self) -> StockListener:
+    def local_contents(self) -> ContentListener:
         """Where to report contents."""
 
     def needed_contents(self) -> set[str]:
@@ -124,23 +124,27 @@ class Store:
 
     def follow(self, core: StoreListener, is_ghost: bool = False) -> None:
         """Report to the core which contents are here, and keep those that it needs."""
-        contents, stock, call_soon = self.contents, core.stock, self._loop.call_soon
+        contents, local_contents, call_soon = (
+            self.contents,
+            core.local_contents,
+            self._loop.call_soon,
+        )
         for digest, size in contents.held.items():
-            stock.on_stored(digest, size)
+            local_contents.on_stored(digest, size)
         for digest, size in contents.originals.sizes.items():
             if size:
-                stock.on_stored(digest, size)
+                local_contents.on_stored(digest, size)
         contents.on_changed = lambda digest, path: call_soon(
-            partial(stock.on_changed, digest, os.path.basename(path))
+            partial(local_contents.on_changed, digest, os.path.basename(path))
         )
         contents.on_stored = lambda digest, size: call_soon(
-            partial(stock.on_stored, digest, size)
+            partial(local_contents.on_stored, digest, size)
         )
         contents.on_dropped = lambda digest: call_soon(
-            partial(stock.on_dropped, digest)
+            partial(local_contents.on_dropped, digest)
         )
         contents.on_estimated = lambda *what: call_soon(
-            partial(stock.on_estimated, *what)
+            partial(local_contents.on_estimated, *what)
         )
         contents.needed = partial(self._in_loop, core.needed_contents)
         contents.is_ghosts, self._queue = is_ghost, core.queue
@@ -197,9 +201,9 @@ class Store:
         """After `load`: remove the contents that no record names, except packs."""
         self.meta = {}
         if self._unnamed:
-            from node.contents.shelf import Shelf
+            from node.contents.cached_packs import CachedPacks
 
-            packs = Shelf(self.home, self.contents).packs()
+            packs = CachedPacks(self.home, self.contents).packs()
             self.contents.drop(self._unnamed.difference(packs), clock())
         self._unnamed = set()
 

@@ -19,7 +19,7 @@ Every step is one rename or one transaction, and what it replaces stays until it
 complete. After a crash the next start therefore sees which steps remain, and does them.
 
 To add a format: raise version.FORMAT, change database.SCHEMA, add a step to
-`_upgrade_tables`, and add the last release to tests/support/releases.py.
+`_upgrade_tables`, and add the last release to tests/support/versions/releases.py.
 """
 
 from __future__ import annotations

@@ -44,7 +44,7 @@ class Download:
         self.is_awaited = False  # by a user or a delivery, so it cannot be abandoned
         self.base = ""  # an earlier version that is here, from which it may differ
         self.packed = PackedCopy()
-        self.is_direct = False  # It takes a detour, if there is one.
+        self.is_direct = False  # It takes a direct link, if there is one.
         self.stream: Stream | None = None
         # '' once it is stored, or why it failed
         self.outcome: LoopFuture[str] = LoopFuture()

@@ -75,7 +75,7 @@ class TransferCore(Protocol):
     """What transfers need from the core."""
 
     @property
-    def stock(self) -> TransferListener:
+    def local_contents(self) -> TransferListener:
         """Where to report progress and failures."""
 
     def holders(self, digest: str) -> list[str]:
@@ -120,7 +120,7 @@ class Transfers:
         core: TransferCore,
     ) -> None:
         self.server = ContentServer(loop, streams, store)
-        self.server.on_sent = core.stock.on_sent
+        self.server.on_sent = core.local_contents.on_sent
         store.contents.shed_packed = self.server.drop_packed
         self.recent: deque[Download] = deque(maxlen=RECENT_MAX)
         # The contents whose source has lately said that the user's file has changed.
@@ -146,7 +146,7 @@ class Transfers:
             if error != MISSING:
                 break
         if error not in ("", ABANDONED):
-            self._core.stock.on_fetch_failed(digest)
+            self._core.local_contents.on_fetch_failed(digest)
 
     async def fetch_directly(self, download: Download, may_be_relayed: bool) -> None:
         """Like `fetch`, over a link between two ghosts."""
@@ -159,7 +159,7 @@ class Transfers:
         else:
             self._loop.log(f"{download.digest} from {download.source}: {error}")
         if error not in ("", ABANDONED):
-            self._core.stock.on_fetch_failed(download.digest)
+            self._core.local_contents.on_fetch_failed(download.digest)
 
     def want(
         self, digest: str, size: int, node: str, is_file: bool, may_wait: bool = False
@@ -288,7 +288,7 @@ class Transfers:
             return ""
         if digest in self._downloads:  # Another began while the disk was asked.
             return await self._download(download, is_coming)
-        download.base = self._core.stock.base_for(digest)
+        download.base = self._core.local_contents.base_for(digest)
         download.packed = PackedCopy(download.base)
         self._downloads[digest] = download
         self.recent.append(download)

@@ -67,7 +67,7 @@ def _check_ssl(installer: int) -> None:
     entries = program.read(f"/proc/{installer}/environ").split(b"\0")
     pairs = (entry.partition(b"=") for entry in entries)
     environment = {name: value for name, _, value in pairs if name}
-    check = [*command("commands.programs.ssl_check"), str(installer)]
+    check = [*command("commands.setup.ssl_check"), str(installer)]
     done = subprocess.run(check, env=environment, input=b"", capture_output=True)
     if done.returncode:
         raise Quit(last_line(done.stderr))

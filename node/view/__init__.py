@@ -5,16 +5,17 @@ comes from a FUSE server. A network file system would need root on the worker, w
 tasks see each other's writes, and could not tell that a file has changed since the add.
 A view knows what a task has read and written, and what it could not be given.
 
-shared       entries, places, directory_index, view_frames, chunk_cache, served_bytes
-the caller   indexing, exposure, file_source, file_service, kept_versions,
-             added_names, added_inodes, confirming
-the server   view_server, mounted_trees, fuse, mirror, tracing, trace_file, mount_plan
-the slot     entering, undoing, renaming; seal/ for a sealed copy
-the worker   view_keeper, view_process, known_jobs, caller_link, lending, upper_layers,
-             outside_files, outside_writes, withheld_inputs, trace_maker, view_parts,
-             job_outlook; node/runs/ uses these
-packs/       programs are sent ahead, as the pages that they touch
-any node     abilities, view_servers; an idle node loads no more than these need
+The folders follow the processes that take part:
+
+caller/   in the node that added the job: lists its directory, and serves its files
+worker/   in the node that runs a task: its jobs, and its requests to their callers
+server/   in a process beside that node: the FUSE file system
+writes/   after a task: what it has written, and how that is taken out again
+seal/     in a task's parent process: what a sealed copy may do
+packs/    programs are sent ahead, as the pages that they touch
+
+The modules at the top are the data that these exchange. node/kernel/ does the mounting,
+and node/runs/view_way.py uses all of it for a run.
 
 docs/developers/internals.md explains how they work together.
 """

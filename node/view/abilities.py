@@ -9,8 +9,8 @@ import os
 import re
 from hashlib import sha256
 
-from node.running.resources import read_kernel_file
-from node.software.mounts import boot_id
+from node.kernel.mounts import boot_id
+from node.kernel.resources import read_kernel_file
 from records import ways
 
 KERNEL_MIN = (5, 11)  # for overlayfs in a user namespace

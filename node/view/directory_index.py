@@ -97,7 +97,7 @@ class Scope(NamedTuple):
         return path
 
 
-class Outer(NamedTuple):
+class OuterScope(NamedTuple):
     """For a job that was added inside a view: the claim on the first caller's files."""
 
     scope: Scope
@@ -110,7 +110,7 @@ class Outer(NamedTuple):
 class ParentTask(NamedTuple):
     """What a running task hands down to those that it adds."""
 
-    outer: Outer
+    outer: OuterScope
     submitter: Submitter
     catalog: File | None
 
@@ -124,7 +124,7 @@ class DirectoryIndex(NamedTuple):
     is_complete: bool  # Otherwise the other folders are listed when they are used.
     followed: Sequence[str]  # links that the workspace has a copy of the target for
     mode: int  # the permissions of the directory itself
-    outer: Outer | None = None
+    outer: OuterScope | None = None
     withheld: Mapping[str, FileRow] = {}  # from the prefetch; by path, listed or not
     names: str = ""  # the key of what the caller keeps besides; see added_names.py
     examined_max: int = entries.SIGNED_MAX  # see indexing.list_folder
@@ -275,10 +275,10 @@ def _consent(value: object) -> Consent:
     return Consent(named, opened, flag(ignores_modes))
 
 
-def _outer(value: object) -> Outer:
+def _outer(value: object) -> OuterScope:
     scope, signature, since_ns, directory, holder = sequence(value)
     claim = _scope(scope), string(signature), entries.whole(since_ns)
-    return Outer(*claim, parse_absolute(directory), string(holder))
+    return OuterScope(*claim, parse_absolute(directory), string(holder))
 
 
 def _texts_by_path(value: object) -> dict[str, str]:

@@ -33,14 +33,14 @@ from node.contents.manifest import UNKNOWN_MODE, Entry, InodeFate, Kind, check_p
 from node.contents.repositories import is_store
 from node.errors import words
 from node.workspace.inodes import compare_inode
-from node.workspace.stand_ins import StandIns
+from node.workspace.link_replacements import LinkReplacements
 from records.compat import NamedTuple
 from records.digests import is_in_place
 
 KINDS = {stat.S_IFREG: Kind.FILE, stat.S_IFDIR: Kind.DIRECTORY, stat.S_IFLNK: Kind.LINK}
 
 
-class Placed(NamedTuple):
+class PlacedEntry(NamedTuple):
     """An entry that is in the workspace, and how it looked before the run."""
 
     entry: Entry
@@ -67,10 +67,10 @@ class Changes(NamedTuple):
 class Baseline(NamedTuple):
     """A workspace as it was when a run began."""
 
-    placed: dict[str, Placed]
+    placed: dict[str, PlacedEntry]
     time_ns: int  # by the file system's clock
     has_modes: bool  # FAT and some file servers do not store them
-    stand_ins: StandIns
+    stand_ins: LinkReplacements
     read: Callable[[str], Iterator[bytes]]  # a content, by its digest
     dummies: Container[str] = ()  # unused, or the run would be void
     lent: Iterable[Entry] = ()  # further inputs, of which results may be copies
@@ -215,7 +215,7 @@ class Comparison:
             return False
         return status.st_ino != placed.signature.inode
 
-    def _proves_untouched(self, placed: Placed, status: os.stat_result) -> bool:
+    def _proves_untouched(self, placed: PlacedEntry, status: os.stat_result) -> bool:
         """Return whether a status shows a file that has not been touched."""
         changed_ns = status.st_ctime_ns
         return (
@@ -226,7 +226,7 @@ class Comparison:
         )
 
     def _change(
-        self, path: str, status: os.stat_result, placed: Placed | None
+        self, path: str, status: os.stat_result, placed: PlacedEntry | None
     ) -> Entry:
         """Describe a path that differs from what was placed there."""
         kind = KINDS[stat.S_IFMT(status.st_mode)]
@@ -266,7 +266,7 @@ class Comparison:
                 return os.path.relpath(target, os.path.dirname(f"{top}/{path}"))
         return target
 
-    def _is_untouched(self, placed: Placed, status: os.stat_result) -> bool:
+    def _is_untouched(self, placed: PlacedEntry, status: os.stat_result) -> bool:
         before, now = placed.signature, signature(status)
         full = self._full(placed.entry.path)
         # With links at home, an equal file may have come from a second name of itself.
@@ -281,7 +281,7 @@ class Comparison:
             return False
         return digest_of_all(pieces_of(full)) == self._hash_of(placed)
 
-    def _hash_of(self, placed: Placed) -> str:
+    def _hash_of(self, placed: PlacedEntry) -> str:
         digest = placed.entry.digest
         if not is_in_place(digest):
             return digest

@@ -14,7 +14,6 @@ import threading
 from contextlib import suppress
 from typing import Mapping
 
-from node import inotify
 from node.contents.filesystem import (
     Signature,
     has_signature,
@@ -24,6 +23,7 @@ from node.contents.filesystem import (
     status_of,
 )
 from node.contents.manifest import Entry
+from node.kernel import inotify
 from node.workspace.turns import in_turn
 
 EVENTS = inotify.MODIFY | inotify.ATTRIB | inotify.OPEN | inotify.DELETE
@@ -38,7 +38,7 @@ class DummyFiles:
         self.signatures: dict[str, Signature] = {}  # by path
         self._top = top
         self._entries: Mapping[str, Entry] = {}
-        self._watcher: inotify.Watcher | None = None
+        self._watcher: inotify.Inotify | None = None
         self._tripped = ""
         self._lock = threading.Lock()
 
@@ -79,7 +79,7 @@ class DummyFiles:
         self._tripped = ""
 
     def _add_watches(self) -> None:
-        watcher = self._watcher = self._watcher or inotify.Watcher()
+        watcher = self._watcher = self._watcher or inotify.Inotify()
         for prefix in {path[: path.rfind("/") + 1] for path in self.signatures}:
             watcher.add(f"{self._top}/{prefix}", EVENTS, prefix)
 

@@ -57,7 +57,9 @@ class Layout:
         # All results of earlier tasks, by path. Other layouts may have the same object.
         self.earlier: dict[str, Entry] = NO_RESULTS.latest
         self.dummies: dict[str, Entry] = {}  # files that are not in `items`
-        self.lent: dict[str, Entry] = {}  # nor are these; see node/view/lending.py
+        self.lent: dict[
+            str, Entry
+        ] = {}  # nor are these; see node/view/worker/lending.py
         self.spare_links: list[str] = []  # a disk without links can do without these
         self._present = NO_RESULTS.present  # `earlier` without the removals
         self._first: tuple[Manifest, dict[str, Item]] = (NO_MANIFEST, {})

@@ -11,15 +11,15 @@ from leoronic.inputs.handover import WAY_VARIABLE
 from leoronic.inputs.tree import as_task_sees
 from node.contents.manifest import BadManifest, Item, Kind
 from node.errors import FileChanged, words
-from node.running.interfaces import Collected, Finished, Granted, Prepared
+from node.running.interfaces import CollectedRun, FinishedRun, GrantedRun, PreparedRun
 from node.workspace.changes import Changes
 from node.workspace.copies import run_name
 from node.workspace.earlier_results import ReceivedResults
 from node.workspace.layout import Layout
 from node.workspace.result_capture import ResultCapture
+from node.workspace.reusable_workspaces import ReusableWorkspace, ReusableWorkspaces
 from node.workspace.snapshot import layers_of
 from node.workspace.workspace import WorkspaceDirectory
-from node.workspace.workspace_slots import WorkspaceSlot, WorkspaceSlots
 from records.digests import is_in_place
 from records.ended import INPUT_CHANGED, RESULT_CHANGED, Lack, Void
 from records.ways import Way
@@ -34,9 +34,9 @@ VIEWS_INNER = "/upper"  # The slot's folder also has what the overlays need.
 class RunDirectory:
     """The workspace of one run. Call `take`, `fill`, and then `finish` or `discard`."""
 
-    slot: WorkspaceSlot
+    slot: ReusableWorkspace
 
-    def __init__(self, slots: WorkspaceSlots, run: Granted, way: Way) -> None:
+    def __init__(self, slots: ReusableWorkspaces, run: GrantedRun, way: Way) -> None:
         self.slots, self.files, self.record = slots, slots.files, run.record
         self.notes: list[str] = []  # for the user
         self.fetched: list[str] = []  # digests; the store keeps them until released
@@ -170,7 +170,7 @@ class RunDirectory:
         self.notes[:0], self._is_confined = layout.notes, layout.is_confined
         self.slot.workspace.build(layout, self.is_cancelled)
 
-    def prepared(self) -> Prepared:
+    def prepared(self) -> PreparedRun:
         """Return how the task starts in the workspace."""
         needs, workspace = self.record.needs, self.slot.workspace
         variables = {"LEORONIC_WORKSPACE": workspace.path}
@@ -184,7 +184,9 @@ class RunDirectory:
         runs_files = needs.submitter is not None and needs.submitter.runs_files
         executables = workspace.executables() if runs_files else {}
         command = self.record.command
-        return Prepared(workspace.path, command, stdin, variables, umask, executables)
+        return PreparedRun(
+            workspace.path, command, stdin, variables, umask, executables
+        )
 
     def is_cancelled(self) -> bool:
         """Return whether the workspace is no longer wanted."""
@@ -224,7 +226,9 @@ class RunDirectory:
                 self.slot.remove()
         return result, is_reusable
 
-    def changes(self, run: Finished, workspace: WorkspaceDirectory) -> Changes | None:
+    def changes(
+        self, run: FinishedRun, workspace: WorkspaceDirectory
+    ) -> Changes | None:
         """In the thread: compare a workspace with its start, unless nobody cares."""
         if not (run.is_wanted and (run.record.needs.results or self._may_be_reused)):
             return None
@@ -253,20 +257,20 @@ class RunDirectory:
         return capture
 
     def store(
-        self, run: Finished, changes: Changes | None, capture: ResultCapture
-    ) -> Collected:
+        self, run: FinishedRun, changes: Changes | None, capture: ResultCapture
+    ) -> CollectedRun:
         """In the thread: store what the run's --results ask for."""
         patterns = conditions.split_list(run.record.needs.results or "")
         if changes is None or not patterns:
-            return Collected()
+            return CollectedRun()
         notes = [*self.notes, *run.notes]
         try:
             result = capture.store(changes, patterns, notes, self._is_confined)
         except BadManifest as error:
             self._changes = None
-            return Collected(failure=f"its files cannot be kept: {words(error)}")
+            return CollectedRun(failure=f"its files cannot be kept: {words(error)}")
         small = {result.digest: result.small} if result.small else {}
-        return Collected((result.size, result.digest), result.large, small)
+        return CollectedRun((result.size, result.digest), result.large, small)
 
     def discard(self) -> None:
         """Stop building, and remove the workspace."""

@@ -14,7 +14,7 @@ from node.contents.content_store import ContentStore
 from node.contents.filesystem import OVERFLOW_PREFIX
 from node.futures import LoopFuture
 from node.loop import Loop, Thread
-from node.running.interfaces import Granted, RunWay, Witness
+from node.running.interfaces import GrantedRun, LackRecorder, RunWay
 from node.workspace.copies import Copies
 from records.record import Record
 
@@ -30,7 +30,7 @@ class RunFiles:
         directory: str,
         notes: str,
         contents: ContentStore,
-        open_way: Callable[[Sequence[Granted], Witness], RunWay],
+        open_way: Callable[[Sequence[GrantedRun], LackRecorder], RunWay],
     ) -> None:
         self.loop, self.directory, self.notes = loop, directory, notes
         self.contents, self._open_way = contents, open_way
@@ -46,9 +46,9 @@ class RunFiles:
         os.makedirs(notes, 0o700, exist_ok=True)
         self.copier.do(partial(self._clear, os.listdir(notes)))
 
-    def open(self, runs: Sequence[Granted], witness: Witness) -> RunWay:
+    def open(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
         """Return the way for the first of some runs, without touching a disk."""
-        return self._open_way(runs, witness)
+        return self._open_way(runs, recorder)
 
     def folder_of(self, name: str) -> str:
         """Return the folder for a workspace. It is among a user's files, so hidden."""

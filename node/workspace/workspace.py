@@ -38,12 +38,12 @@ from node.contents.manifest import (
     open_source,
     read_inline,
 )
-from node.workspace.changes import Baseline, Changes, Comparison, Placed
+from node.workspace.changes import Baseline, Changes, Comparison, PlacedEntry
 from node.workspace.copying import copy_content, write_pieces
 from node.workspace.dummy_files import DummyFiles
 from node.workspace.inodes import generation_of
 from node.workspace.layout import Layout
-from node.workspace.stand_ins import StandIns
+from node.workspace.link_replacements import LinkReplacements
 from node.workspace.turns import MANY_PATHS, in_turn
 from records.needs import File
 
@@ -60,23 +60,28 @@ class WorkspaceDirectory:
     def __init__(self, path: str, contents: ContentStore) -> None:
         self.path = path
         self.dummies = DummyFiles(path)
-        self.beneath: dict[str, Placed] = {}  # what else a run in a view has changed
+        self.beneath: dict[
+            str, PlacedEntry
+        ] = {}  # what else a run in a view has changed
         self.lent: dict[str, Entry] = {}  # the inputs that its view supplies
         self.originals: Iterable[Entry] = ()  # inputs elsewhere that it may have copied
         self._contents = contents
-        self._placed: dict[str, Placed] = {}
+        self._placed: dict[str, PlacedEntry] = {}
         self._items: Mapping[str, Item] = {}  # of the latest layout
         self._started_ns = 0  # by the file system's clock; 0: not created yet
         self._mode = 0
         self._has_modes = True
-        self._stand_ins = StandIns(path)
+        self._stand_ins = LinkReplacements(path)
         self._paths_found = 0  # after the last run
         self._compared_at = 0.0  # the end of the last comparison
-        self._proposed: tuple[int, dict[str, Placed | None]] = (0, {})  # see `propose`
+        self._proposed: tuple[int, dict[str, PlacedEntry | None]] = (
+            0,
+            {},
+        )  # see `propose`
         self._accepted_as_gone: set[str] = set()
 
     @property
-    def placed(self) -> Mapping[str, Placed]:
+    def placed(self) -> Mapping[str, PlacedEntry]:
         """What was built, by path."""
         return self._placed
 
@@ -242,7 +247,7 @@ class WorkspaceDirectory:
                 signature(os.lstat(full)),
                 generations.get(entry.path, b""),
             )
-            self._placed[entry.path] = Placed(entry, look, generation)
+            self._placed[entry.path] = PlacedEntry(entry, look, generation)
 
     def _start_clock(self, written_bytes: int) -> None:
         """Note the time; if that saves hashing much later, wait for the next tick."""
@@ -295,7 +300,7 @@ class WorkspaceDirectory:
         now_ns = self._now_ns()
         self._proposed = now_ns, {each.path: self._as_input(each) for each in changes}
 
-    def _as_input(self, change: Entry) -> Placed | None:
+    def _as_input(self, change: Entry) -> PlacedEntry | None:
         if change.kind is Kind.REMOVED:
             return None
         full, generation = self._full(change.path), b""
@@ -309,7 +314,7 @@ class WorkspaceDirectory:
             with open(full, "rb") as file:
                 generation = generation_of(file.fileno())
         target = os.readlink(full) if change.kind is Kind.LINK else ""
-        return Placed(entry._replace(target=target), look, generation)
+        return PlacedEntry(entry._replace(target=target), look, generation)
 
     def accept(self) -> None:
         """Compare later states with what has been proposed."""

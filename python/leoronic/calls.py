@@ -9,7 +9,7 @@ from concurrent import futures
 from concurrent.futures.process import BrokenProcessPool
 from typing import TYPE_CHECKING, Callable, Iterable, NamedTuple, TextIO
 
-from .inputs.call_files import Interest, Manners
+from .inputs.call_files import LikelyFiles, Manners
 from .messages import Request, Result
 from .pickling.uses import Blob
 
@@ -37,7 +37,7 @@ class Captured(NamedTuple):
     name: str  # of the function, for the queue and for estimating durations
     blobs: dict[str, Blob]
     needs: str  # equal for calls that the same nodes can run
-    files: Interest
+    files: LikelyFiles
 
 
 class Future(BaseFuture):

@@ -40,11 +40,11 @@ from tests.bench import (
     views,
     work,
 )
-from tests.support import releases
+from tests.support.clusters.nodes import Member
+from tests.support.clusters.real_ghosts import GhostCluster
 from tests.support.helpers import CHECKOUT, cpu_of, free_port, processes_of, stat_of
-from tests.support.nodes import Member
-from tests.support.real_ghosts import GhostCluster
-from tests.support.updates import Ghost
+from tests.support.versions import releases
+from tests.support.versions.updates import Ghost
 
 ADDRESSES = ["127.14.0.%d" % n for n in range(31, 39)]
 MANY = 100000

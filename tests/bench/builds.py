@@ -17,10 +17,10 @@ import subprocess
 from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
-from tests.support import netlab
-from tests.support.bare_lan import BARE, CALLER, HOST, Setup, bare_lan
-from tests.support.debian_roots import base_system
-from tests.support.source_packages import source_package
+from tests.support.machines import netlab
+from tests.support.machines.bare_lan import BARE, CALLER, HOST, Setup, bare_lan
+from tests.support.machines.debian_roots import base_system
+from tests.support.machines.source_packages import source_package
 
 LAPTOP, HELPER = 0.7, 0.35  # of a core
 RUN = "leoronic run"

@@ -10,8 +10,8 @@ A row is a number of bare ghosts. With `apart`, firewalls drop all between them.
 import os
 import time
 
-from tests.support import netlab
-from tests.support.bare_lan import Setup, bare_lan
+from tests.support.machines import netlab
+from tests.support.machines.bare_lan import Setup, bare_lan
 
 LINE = "ffmpeg -v error -f lavfi -i testsrc=d=1:s=160x120 -threads 1 {}.mp4"
 

@@ -10,8 +10,8 @@ from contextlib import closing
 
 from node.state import database
 from records.encoding import decode, text_of
+from tests.support.clusters.nodes import Member
 from tests.support.helpers import CHECKOUT, children_of, cpu_of, memory_of, until
-from tests.support.nodes import Member
 
 CALL_S = 3600.0
 WAYS = {"view": "on", "plain": "off"}  # values of LEORONIC_VIEW

@@ -17,8 +17,8 @@ from collections import Counter
 from typing import NamedTuple
 
 from tests.bench.views import called_s
-from tests.support import netlab
-from tests.support.bare_lan import CALLER, Setup, bare_lan
+from tests.support.machines import netlab
+from tests.support.machines.bare_lan import CALLER, Setup, bare_lan
 
 LAPTOP, OLD = CALLER._replace(share=0.9), Setup(share=0.2)
 LINKS = "wired", "wifi"

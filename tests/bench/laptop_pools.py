@@ -18,9 +18,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.bench.laptop import LAPTOP, OLD
-from tests.support import netlab
-from tests.support.bare_lan import bare_lan
 from tests.support.helpers import copy_program
+from tests.support.machines import netlab
+from tests.support.machines.bare_lan import bare_lan
 
 PYTHON = "/usr/bin/python3"
 PACKAGES = "scikit-learn", "pandas", "matplotlib"

@@ -17,8 +17,8 @@ from typing import NamedTuple, Tuple
 
 from tests.bench.laptop import SUM, loop_of
 from tests.bench.views import called_s
-from tests.support import netlab
-from tests.support.bare_lan import CALLER, Setup, bare_lan
+from tests.support.machines import netlab
+from tests.support.machines.bare_lan import CALLER, Setup, bare_lan
 
 LIMIT_S = 20
 

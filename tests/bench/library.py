@@ -18,8 +18,8 @@ from pathlib import Path
 
 from tests.bench.laptop import LAPTOP, loop_of
 from tests.bench.views import called_s
-from tests.support import netlab
-from tests.support.bare_lan import Setup, bare_lan
+from tests.support.machines import netlab
+from tests.support.machines.bare_lan import Setup, bare_lan
 
 MB, TASKS = 10**6, 12
 SETTLING_S = 3.0  # after a job, until its disk is measured

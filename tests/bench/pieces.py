@@ -10,8 +10,8 @@ import os
 
 from tests.bench import testbed
 from tests.bench.views import called_s
-from tests.support.bare_lan import CALLER, Setup, bare_lan
-from tests.support.record_files import FORMATS
+from tests.support.machines.bare_lan import CALLER, Setup, bare_lan
+from tests.support.samples.record_files import FORMATS
 
 FILTERS = {  # Each goes wrong if a record is cut, or a header is missing.
     "csv": 'NR == 1 { for (i = 1; i <= NF; i++) at[$i] = i } $at["name"] ~ /^aaa/',

@@ -18,9 +18,10 @@ from contextlib import ExitStack
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
-from tests.support import netlab, releases
+from tests.support.clusters.nodes import Member, await_component
 from tests.support.helpers import CHECKOUT
-from tests.support.nodes import Member, await_component
+from tests.support.machines import netlab
+from tests.support.versions import releases
 
 PACKAGES = "joblib", "scikit-learn", "dask[distributed]"
 PYTHON = os.path.realpath(sys.executable)  # outside the environment of the tests

@@ -14,9 +14,9 @@ from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
-from tests.support import netlab
+from tests.support.clusters.nodes import await_component
 from tests.support.helpers import until
-from tests.support.nodes import await_component
+from tests.support.machines import netlab
 
 SLOTS = 2
 RATE_KBIT = 100000

@@ -19,11 +19,11 @@ import shutil
 import sys
 import time
 
-from tests.support import netlab
-from tests.support.bare_lan import Setup, bare_lan
-from tests.support.debian_roots import base_system
+from tests.support.clusters.nodes import await_component
 from tests.support.helpers import until
-from tests.support.nodes import await_component
+from tests.support.machines import netlab
+from tests.support.machines.bare_lan import Setup, bare_lan
+from tests.support.machines.debian_roots import base_system
 
 MB = 1_000_000
 SHORT_TASKS = 200
@@ -140,8 +140,10 @@ def measure_cold(name, link):
         restart(lan, caller, "views", "files")
         caller.call("leoronic_undrain")
         caller.check(run.replace(" -n ", f" -n --on {caller.name} "), folder)
-        shelf = caller.home / "views" / "shelf"
-        until("the idle caller has made a pack", lambda: any(shelf.glob("*")), 60)
+        cached_packs = caller.home / "views" / "shelf"
+        until(
+            "the idle caller has made a pack", lambda: any(cached_packs.glob("*")), 60
+        )
         cells.append(delay("views", "files"))
     print("| %s |" % " | ".join(cells), flush=True)
 

@@ -18,9 +18,9 @@ from records.checks import canonical
 from records.hashtree import FAN
 from records.needs import File, Needs, encode_needs
 from records.record import NewTask, Phase
-from tests.support.core_network import SOUND, Lan, M
+from tests.support.fakes.core_network import SOUND, Lan, M
 from tests.support.helpers import calls_of
-from tests.support.sample_members import GHOST, A, B, facts, process
+from tests.support.samples.sample_members import GHOST, A, B, facts, process
 from tests.support.tiers import slow
 
 

@@ -17,8 +17,8 @@ from commands.port.wording import quoted
 from node.futures import LoopFuture, spawn
 from node.loop import Loop
 from node.terminal import printable
+from tests.support.fakes.offline_comrade import OfflineComrade, parse, request
 from tests.support.helpers import PATIENCE_S
-from tests.support.offline_comrade import OfflineComrade, parse, request
 from tests.support.slicing import slices
 
 WORDS = ["", "a", "two words", "x\ny", "\t", "é", "\udcff\udc80", "'\"\\$", "\r", "-n"]

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.support import requires
+from tests.support.clusters.nodes import Member
 from tests.support.helpers import CHECKOUT, copy_program
-from tests.support.nodes import Member
 
 BASH = shutil.which(os.environ.get("BASH_UNDER_TEST", "bash")) or "bash"
 PYTHON = sys.executable  # suitable for a node

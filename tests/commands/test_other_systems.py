@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from commands.port.errors import Refused
-from commands.programs import visits
+from commands.setup import visits
 from node import NOT_LINUX
 from tests.support import requires
 from tests.support.helpers import CHECKOUT

@@ -3,11 +3,11 @@
 import pytest
 
 from node.contents.filesystem import PART_PREFIX
+from tests.support.clusters.nodes import Member
+from tests.support.fakes.round_trips import tree
 from tests.support.helpers import CHECKOUT, copy_program, until
-from tests.support.nodes import Member
-from tests.support.releases import RELEASES, SINCE_1_3, newest_in_ci
-from tests.support.round_trips import tree
-from tests.support.updates import append, give_release
+from tests.support.versions.releases import RELEASES, SINCE_1_3, newest_in_ci
+from tests.support.versions.updates import append, give_release
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 # Appended to a module of the node: no temporary file gets its real name.

@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.support import released_sessions
+from tests.support.clusters.nodes import Member
 from tests.support.helpers import CHECKOUT, until
-from tests.support.nodes import Member
-from tests.support.releases import RELEASES, SINCE_1_2, checkout, newest_in_ci
+from tests.support.versions import released_sessions
+from tests.support.versions.releases import RELEASES, SINCE_1_2, checkout, newest_in_ci
 
 pytestmark = pytest.mark.slow
 TASK = "1K 1 1K true '' ''"

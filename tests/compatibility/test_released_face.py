@@ -12,10 +12,10 @@ test_released_names.py asks each release what it offers, so that nothing is forg
 
 import pytest
 
-from tests.support import released_sessions
 from tests.support.helpers import CHECKOUT
-from tests.support.released_sessions import CURRENT, on_releases, play
-from tests.support.releases import checkout
+from tests.support.versions import released_sessions
+from tests.support.versions.released_sessions import CURRENT, on_releases, play
+from tests.support.versions.releases import checkout
 
 node_of = released_sessions.node_of
 # The medium tier runs every fourth session.

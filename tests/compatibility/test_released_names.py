@@ -14,11 +14,11 @@ from shlex import quote
 
 import pytest
 
-from tests.support import released_sessions
+from tests.support.clusters.nodes import Member, at_once
 from tests.support.helpers import CHECKOUT, PATIENCE_S
 from tests.support.manual_examples import examples, normal
-from tests.support.nodes import Member, at_once
-from tests.support.releases import RELEASES, checkout, newest_in_ci
+from tests.support.versions import released_sessions
+from tests.support.versions.releases import RELEASES, checkout, newest_in_ci
 
 pytestmark = pytest.mark.slow
 node_of = released_sessions.node_of

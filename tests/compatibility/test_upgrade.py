@@ -1,6 +1,6 @@
 """State that a release stored opens whole, and clusters are upgraded node by node.
 
-The releases themselves write the state (support/releases.py). Crashes in a
+The releases themselves write the state (support/versions/releases.py). Crashes in a
 migration, damage and large queues are in node/store/test_migrations.py; maps, chains
 and named pools in test_upgraded_jobs.py; jobs in views in test_upgraded_views.py.
 """
@@ -11,11 +11,11 @@ import subprocess
 import pytest
 
 from node.version import FORMAT
+from tests.support.clusters.nodes import Cluster, Member, await_component, await_equal
 from tests.support.helpers import CHECKOUT, until
-from tests.support.nodes import Cluster, Member, await_component, await_equal
-from tests.support.released_state import INPUT, fill, upgrade
-from tests.support.releases import RELEASES, SINCE_1_2, checkout, newest_in_ci
 from tests.support.tiers import extra
+from tests.support.versions.released_state import INPUT, fill, upgrade
+from tests.support.versions.releases import RELEASES, SINCE_1_2, checkout, newest_in_ci
 
 LONG_LIST = 1200  # format 1 wrote a list of over 1,000 tasks in several parts
 DEFAULT_HOME = {"LEORONIC_HOME": ""}

@@ -5,11 +5,11 @@ import subprocess
 
 import pytest
 
-from tests.support import pool_scripts
+from tests.support.clusters.nodes import Member
 from tests.support.helpers import CHECKOUT, PATIENCE_S, until
-from tests.support.nodes import Member
-from tests.support.released_state import INPUT, upgrade
-from tests.support.releases import RELEASES, SINCE_1_2, checkout
+from tests.support.pools import pool_scripts
+from tests.support.versions.released_state import INPUT, upgrade
+from tests.support.versions.releases import RELEASES, SINCE_1_2, checkout
 
 pytestmark = pytest.mark.slow
 since_the_short_way = pytest.mark.parametrize(

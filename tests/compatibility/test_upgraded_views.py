@@ -14,13 +14,13 @@ import pytest
 
 from node.version import VERSION
 from records.ways import Way
-from tests.support.every_way import Caller
+from tests.support.clusters.every_way import Caller
+from tests.support.clusters.nodes import at_once, await_component
+from tests.support.clusters.user_cluster import give_to, machine_for, user_cluster
+from tests.support.fakes.round_trips import tree, write
 from tests.support.helpers import copy_program, until
-from tests.support.nodes import at_once, await_component
-from tests.support.releases import SINCE_1_3, checkout, newest_in_ci
-from tests.support.round_trips import tree, write
-from tests.support.updates import Ghost
-from tests.support.user_cluster import give_to, machine_for, user_cluster
+from tests.support.versions.releases import SINCE_1_3, checkout, newest_in_ci
+from tests.support.versions.updates import Ghost
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 MAP = "leoronic_map --on worker --programs mine"

@@ -11,9 +11,9 @@ import pytest
 
 from node import version
 from node.links.discovery import ALONE
+from tests.support.clusters.nodes import Member
+from tests.support.clusters.real_ghosts import Ghost
 from tests.support.helpers import copy_program, free_port, until
-from tests.support.nodes import Member
-from tests.support.real_ghosts import Ghost
 
 pytestmark = pytest.mark.slow
 OLD, NEW = "127.0.0.91", "127.0.0.92"

@@ -52,16 +52,17 @@ from node.software import probing
 from node.text import TextError
 from node.tls.cookie_keys import CookieKey
 from node.transfer import blocks
-from node.view import file_service, fuse, indexing
-from node.view.file_source import FileSource, SourceSite
-from node.view.kept_versions import FetchNotes, KeptVersions
+from node.view.caller import file_service, indexing
+from node.view.caller.file_source import FileSource, SourceSite
+from node.view.caller.kept_versions import FetchNotes, KeptVersions
+from node.view.server import fuse
 from node.view.view_frames import split_message
 from records.checks import canonical, mapping
 from tests.fuzz.mutations import changed, mangled, words
-from tests.support.core_network import SOUND, Lan, M
-from tests.support.offline_comrade import OfflineComrade, request
-from tests.support.sample_members import GHOST, A, B, facts, process
-from tests.support.stream_network import Net
+from tests.support.fakes.core_network import SOUND, Lan, M
+from tests.support.fakes.offline_comrade import OfflineComrade, request
+from tests.support.fakes.stream_network import Net
+from tests.support.samples.sample_members import GHOST, A, B, facts, process
 
 
 class Reader(NamedTuple):

@@ -20,7 +20,7 @@ from node.workspace.layout import Layout
 from node.workspace.loading import load_manifest
 from tests.fuzz.inputs import INPUTS, NUMBERS
 from tests.fuzz.mutations import changed, mangled
-from tests.support.round_trips import Ended, RoundTrips, write
+from tests.support.fakes.round_trips import Ended, RoundTrips, write
 
 PATHS = ["a", "d", "d/x", "link", "link/x", "d/../../x", "../x", "d//x", "\udcc3\udca9"]
 PATHS += ["\u00e9", "\u00e9/x", ".", "d/", "d/e/f"]

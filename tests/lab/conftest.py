@@ -5,7 +5,7 @@ import os
 import pytest
 
 from tests.support import figures
-from tests.support.netlab import lab  # noqa: F401
+from tests.support.machines.netlab import lab  # noqa: F401
 
 
 def pytest_collection_modifyitems(items):

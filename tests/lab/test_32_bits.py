@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.support.bare_lan import BARE_I386, CALLER, Setup, bare_lan
-from tests.support.large_data import MAKE_OVER_4_GIB
+from tests.support.clusters.large_data import MAKE_OVER_4_GIB
+from tests.support.machines.bare_lan import BARE_I386, CALLER, Setup, bare_lan
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3000)]
 NARROW = Setup(BARE_I386)

@@ -13,10 +13,10 @@ from contextlib import contextmanager
 import pytest
 
 from commands.following.progress import MAY_LEAVE
-from tests.support.bare_lan import FAST_ETHERNET, Setup, bare_lan
+from tests.support.faults.lan_faults import frozen, on_a_terminal, switched_off
 from tests.support.helpers import until
-from tests.support.lan_faults import frozen, on_a_terminal, switched_off
-from tests.support.netlab import long
+from tests.support.machines.bare_lan import FAST_ETHERNET, Setup, bare_lan
+from tests.support.machines.netlab import long
 
 pytestmark = pytest.mark.timeout(1200)  # with debootstrap
 PROJECT = """

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support import requires
-from tests.support.bare_lan import Setup, bare_lan
+from tests.support.machines.bare_lan import Setup, bare_lan
 from tests.support.manual_examples import GUIDE, fenced
 
 pytestmark = pytest.mark.timeout(1800)

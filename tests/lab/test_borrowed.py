@@ -5,7 +5,7 @@ import os
 import pytest
 
 from tests.support.helpers import copy_program, until
-from tests.support.slurmlab import PATIENCE_S, Borrowing, SlurmLab
+from tests.support.machines.slurmlab import PATIENCE_S, Borrowing, SlurmLab
 
 pytestmark = pytest.mark.timeout(600)
 SHARED_BYTES = 20 << 20

@@ -3,7 +3,13 @@
 import pytest
 
 from tests.support.helpers import until
-from tests.support.slurmlab import PACKAGES, PATIENCE_S, SLURM_CONF, Borrowing, SlurmLab
+from tests.support.machines.slurmlab import (
+    PACKAGES,
+    PATIENCE_S,
+    SLURM_CONF,
+    Borrowing,
+    SlurmLab,
+)
 
 pytestmark = pytest.mark.timeout(600)
 ACCOUNTING = """

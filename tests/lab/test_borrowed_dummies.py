@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.helpers import until
-from tests.support.slurmlab import PATIENCE_S, Borrowing, SlurmLab
+from tests.support.machines.slurmlab import PATIENCE_S, Borrowing, SlurmLab
 
 pytestmark = pytest.mark.timeout(600)
 UNSENT = "only for the machines at home\n"

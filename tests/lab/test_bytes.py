@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.support.helpers import until
-from tests.support.netlab import small_disk
+from tests.support.machines.netlab import small_disk
 from tests.support.shells import Terminal
 
 MB = 10**6

@@ -5,10 +5,15 @@ from functools import partial
 
 import pytest
 
+from tests.support.clusters.nodes import (
+    at_once,
+    await_component,
+    await_equal,
+    start_at_once,
+)
 from tests.support.figures import note, took, within
 from tests.support.helpers import memory_of, until
-from tests.support.netlab import NEVER, faulty_link, long
-from tests.support.nodes import at_once, await_component, await_equal, start_at_once
+from tests.support.machines.netlab import NEVER, faulty_link, long
 
 DROP_S = 7.0  # by then a link on which one end receives nothing is closed
 

@@ -10,9 +10,9 @@ import sys
 
 import pytest
 
-from tests.support.debian_container import Debian
 from tests.support.helpers import CHECKOUT
-from tests.support.installs import PRINTED, SESSION
+from tests.support.machines.debian_container import Debian
+from tests.support.versions.installs import PRINTED, SESSION
 
 pytestmark = pytest.mark.timeout(1800)
 

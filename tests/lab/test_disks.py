@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.clusters.nodes import await_component, await_equal, of_user
 from tests.support.figures import took, within
 from tests.support.helpers import memory_of, processes_of, until
-from tests.support.netlab import NEVER, fill, run, small_disk
-from tests.support.nodes import await_component, await_equal, of_user
+from tests.support.machines.netlab import NEVER, fill, run, small_disk
 from tests.support.tiers import in_ci
 
 LONG = "x" * 30000  # makes a command that needs disk space

@@ -4,7 +4,7 @@ from itertools import count
 
 import pytest
 
-from tests.support.updates import (
+from tests.support.versions.updates import (
     archive_of,
     kill_an_update,
     newer_version,

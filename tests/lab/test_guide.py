@@ -10,8 +10,8 @@ import pytest
 
 from tests.support import requires
 from tests.support.helpers import until
+from tests.support.machines.new_lan import PROMPT, Shell, new_lan
 from tests.support.manual_examples import GUIDE, JARGON, examples, fenced
-from tests.support.new_lan import PROMPT, Shell, new_lan
 
 pytestmark = pytest.mark.timeout(1800)  # with debootstrap
 LABEL = """

@@ -9,11 +9,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.support.fake_ghosts import FakeGhosts
+from tests.support.clusters.limits import MIB, capped_node
+from tests.support.fakes.fake_ghosts import FakeGhosts
 from tests.support.figures import note
 from tests.support.helpers import memory_of
-from tests.support.limits import MIB, capped_node
-from tests.support.pool_scripts import run
+from tests.support.pools.pool_scripts import run
 
 pytestmark = pytest.mark.timeout(1800)
 USUAL_OPEN_FILES = 1024  # Debian's soft limit

@@ -4,9 +4,15 @@ import json
 
 import pytest
 
+from tests.support.clusters.limits import (
+    LARGE,
+    MIB,
+    capped_node,
+    check_beyond,
+    check_growth,
+)
 from tests.support.figures import note
 from tests.support.helpers import until
-from tests.support.limits import LARGE, MIB, capped_node, check_beyond, check_growth
 
 pytestmark = pytest.mark.timeout(1800)
 CASES = [

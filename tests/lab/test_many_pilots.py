@@ -7,10 +7,10 @@ from contextlib import suppress
 import psutil
 import pytest
 
-from tests.support.fake_pilots import FakePilots
+from tests.support.clusters.real_ghosts import relays_of
+from tests.support.fakes.fake_pilots import FakePilots
 from tests.support.figures import note
-from tests.support.real_ghosts import relays_of
-from tests.support.slurmlab import Borrowing, SlurmLab
+from tests.support.machines.slurmlab import Borrowing, SlurmLab
 
 TASKS = 5000
 IDLE_S = 5

@@ -7,10 +7,10 @@ import shutil
 
 import pytest
 
-from tests.support import bare_lan, netlab
 from tests.support.helpers import until
-from tests.support.new_lan import equip_laptop, install, new_lan
-from tests.support.releases import V1_4, checkout
+from tests.support.machines import bare_lan, netlab
+from tests.support.machines.new_lan import equip_laptop, install, new_lan
+from tests.support.versions.releases import V1_4, checkout
 
 pytestmark = pytest.mark.timeout(1800)  # with debootstrap
 only_old2 = pytest.mark.parametrize("lan", [1], ids=["old2"], indirect=True)

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from tests.support import requires
-from tests.support.bare_lan import CALLER, Setup, bare_lan
+from tests.support.machines.bare_lan import CALLER, Setup, bare_lan
 
 pytestmark = [pytest.mark.timeout(1200), pytest.mark.ci]  # with debootstrap
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.support.bare_lan import Setup, bare_lan
-from tests.support.nodes import await_component
+from tests.support.clusters.nodes import await_component
+from tests.support.machines.bare_lan import Setup, bare_lan
 
 pytestmark = [pytest.mark.ci, pytest.mark.timeout(1200)]  # with debootstrap
 # Each command has mounts of its own, and so gets equal file systems in a and b.

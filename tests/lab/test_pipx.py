@@ -3,7 +3,7 @@
 import os
 
 from tests.support.helpers import copy_program
-from tests.support.package_builds import first_session, install, run
+from tests.support.versions.package_builds import first_session, install, run
 
 
 def test_pipx_installs_the_command_and_a_node_that_finds_psutil(tmp_path):

@@ -10,9 +10,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.support.bare_lan import BARE_I386, Setup, bare_lan
 from tests.support.figures import note
 from tests.support.helpers import CHECKOUT, copy_program, until
+from tests.support.machines.bare_lan import BARE_I386, Setup, bare_lan
 
 pytestmark = pytest.mark.timeout(1500)  # with debootstrap and pip
 PYTHON = "/usr/bin/python3"  # The machine's user may not be able to read any other.
@@ -128,7 +128,7 @@ print(*Cluster("kept").submit(call).result())
         assert caller.check(RUN, folder) == first.decode()
         assert caller.check(f"echo new >.k; {RUN}", folder).split()[1] == "new"
 
-        cases = (CHECKOUT / "tests/support/pool_file_cases.py").read_text()
+        cases = (CHECKOUT / "tests/support/pools/pool_file_cases.py").read_text()
         here, there = (script_in(caller, f"{n}/w", cases) for n in ("here", "there"))
         local = caller.check(f"{RUN} inside processes", here)
         assert caller.check(f"{RUN} inside", there) == local

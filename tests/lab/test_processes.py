@@ -15,11 +15,11 @@ import time
 
 import pytest
 
+from tests.support.clusters.nodes import at_once, await_component, await_equal, others
 from tests.support.figures import note, took, within
 from tests.support.helpers import until
 from tests.support.interpreters import find_python
-from tests.support.netlab import long, repeatedly
-from tests.support.nodes import at_once, await_component, await_equal, others
+from tests.support.machines.netlab import long, repeatedly
 
 YEAR_S = 365 * 86400
 

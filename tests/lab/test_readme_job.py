@@ -13,8 +13,8 @@ import pytest
 from commands.following.progress import MAY_LEAVE
 from tests.support import requires
 from tests.support.helpers import CHECKOUT, until
+from tests.support.machines.new_lan import PROMPT, WAIT_S, Shell, new_lan
 from tests.support.manual_examples import fenced
-from tests.support.new_lan import PROMPT, WAIT_S, Shell, new_lan
 
 pytestmark = [pytest.mark.ci, pytest.mark.timeout(1800)]  # with debootstrap
 HEADING = "## Shrink a folder of photos on three machines"

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.bare_lan import Setup, bare_lan
+from tests.support.machines.bare_lan import Setup, bare_lan
 
 pytestmark = pytest.mark.timeout(1800)
 FOLDER = os.environ.get("TESTS_PROJECTS")

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.support import released_sessions
 from tests.support.helpers import CHECKOUT
-from tests.support.releases import checkout
+from tests.support.versions import released_sessions
+from tests.support.versions.releases import checkout
 
 node_of = released_sessions.node_of
 

@@ -11,10 +11,10 @@ import pytest
 from node import wire
 from node.links.beacons import BEACON, HERE
 from node.tls.cookie_keys import key_of
+from tests.support.clusters.nodes import at_once, await_component
 from tests.support.figures import note, took, within
 from tests.support.helpers import COOKIE, cpu_of, memory_of, until
-from tests.support.netlab import NEVER, PORT
-from tests.support.nodes import at_once, await_component
+from tests.support.machines.netlab import NEVER, PORT
 
 
 @pytest.mark.timed

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from tests.support import requires
-from tests.support.bare_lan import CALLER, Setup, bare_lan
 from tests.support.helpers import until
-from tests.support.slurmlab import PATIENCE_S, Borrowing, SlurmLab
+from tests.support.machines.bare_lan import CALLER, Setup, bare_lan
+from tests.support.machines.slurmlab import PATIENCE_S, Borrowing, SlurmLab
 
 pytestmark = pytest.mark.timeout(1200)  # with debootstrap
 

@@ -7,8 +7,8 @@ import pytest
 
 from node.view.packs.pack_service import SETTLE_S
 from tests.bench.views import MB, restart
-from tests.support.bare_lan import Setup, bare_lan
 from tests.support.helpers import until
+from tests.support.machines.bare_lan import Setup, bare_lan
 
 pytestmark = pytest.mark.timeout(1200)  # with debootstrap
 CONVERT = "convert rose: -resize 1500% jpg:- | cksum"

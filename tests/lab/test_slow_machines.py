@@ -7,9 +7,9 @@ import pytest
 
 from commands.following.progress import MAY_LEAVE
 from tests.bench.laptop import OLD, SUM
-from tests.support.bare_lan import CALLER, Setup, bare_lan
+from tests.support.faults.lan_faults import on_a_terminal
 from tests.support.helpers import until
-from tests.support.lan_faults import on_a_terminal
+from tests.support.machines.bare_lan import CALLER, Setup, bare_lan
 from tests.support.tiers import in_ci
 
 pytestmark = pytest.mark.timeout(300)

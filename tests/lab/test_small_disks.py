@@ -6,10 +6,10 @@ import re
 import pytest
 
 from commands.following.progress import MAY_LEAVE
-from tests.support.bare_lan import CALLER, HOST, Setup, bare_lan
+from tests.support.clusters.large_data import library, stored, sums
+from tests.support.faults.lan_faults import on_a_terminal
 from tests.support.helpers import until
-from tests.support.lan_faults import on_a_terminal
-from tests.support.large_data import library, stored, sums
+from tests.support.machines.bare_lan import CALLER, HOST, Setup, bare_lan
 
 MB = 10**6
 NO_ROOM = "keep this machine on; others have no room"

@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
+from tests.support.clusters.nodes import Member
 from tests.support.helpers import CHECKOUT, copy_program
-from tests.support.nodes import Member
 
 SNAKEFILE = """
 rule all:

@@ -7,9 +7,9 @@ import subprocess
 
 import pytest
 
-from tests.support.bare_lan import Setup, bare_lan
 from tests.support.helpers import copy_program
-from tests.support.workflows import REQUIREMENT, contents, write_files
+from tests.support.machines.bare_lan import Setup, bare_lan
+from tests.support.pools.workflows import REQUIREMENT, contents, write_files
 
 pytestmark = pytest.mark.timeout(1200)  # with debootstrap and pip
 PYTHON = "/usr/bin/python3"  # The machine's user may not be able to read any other.

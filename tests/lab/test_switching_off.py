@@ -5,10 +5,10 @@ import os
 import pytest
 
 from commands.following.progress import MAY_LEAVE, MUST_STAY
-from tests.support.bare_lan import CALLER, Setup, bare_lan
+from tests.support.clusters.nodes import Member
+from tests.support.faults.lan_faults import on_a_terminal
 from tests.support.helpers import until
-from tests.support.lan_faults import on_a_terminal
-from tests.support.nodes import Member
+from tests.support.machines.bare_lan import CALLER, Setup, bare_lan
 
 pytestmark = pytest.mark.timeout(1200)  # with debootstrap
 COUNT = 24

@@ -10,8 +10,8 @@ import sys
 
 import pytest
 
-from tests.support.debian_container import Debian
 from tests.support.helpers import CHECKOUT
+from tests.support.machines.debian_container import Debian
 
 pytestmark = pytest.mark.timeout(1800)
 LOOPBACK = "LEORONIC_DISCOVERY=off LEORONIC_ADDRESS=127.0.0.1"

@@ -7,8 +7,8 @@ views, so they see none of the first one's files.
 import pytest
 
 from tests.support import requires
-from tests.support.bare_lan import Setup, bare_lan
-from tests.support.unalike_cases import CASES, check_case
+from tests.support.machines.bare_lan import Setup, bare_lan
+from tests.support.samples.unalike_cases import CASES, check_case
 
 pytestmark = pytest.mark.timeout(1200)  # with debootstrap
 

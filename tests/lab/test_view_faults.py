@@ -14,15 +14,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.bare_lan import Setup, bare_lan
+from tests.support.faults.lan_faults import frozen, send
 from tests.support.figures import note
 from tests.support.helpers import children_of, environ_of, stat_of, until
-from tests.support.lan_faults import frozen, send
-from tests.support.netlab import long
+from tests.support.machines.bare_lan import Setup, bare_lan
+from tests.support.machines.netlab import long
 from tests.support.tiers import in_ci
 
 pytestmark = pytest.mark.timeout(1200)  # with debootstrap
-SERVER = b"node.view.view_server"
+SERVER = b"node.view.server.view_server"
 TASKS = 12  # of 2 MB and half a second each, on two cores
 JOB_S = 3.0  # at least, so a fault within this time meets running tasks
 BRIEF_S = 0.2, 3.0  # a fault that the cluster rides out

@@ -8,11 +8,12 @@ import json
 
 import pytest
 
-from tests.support import as_local, git_cases, requires
-from tests.support.bare_lan import BARE_I386, CALLER, HOST, Setup, bare_lan
+from tests.support import requires
 from tests.support.figures import note
 from tests.support.helpers import until
-from tests.support.unalike_cases import CASES, check_case
+from tests.support.machines.bare_lan import BARE_I386, CALLER, HOST, Setup, bare_lan
+from tests.support.samples import as_local, git_cases
+from tests.support.samples.unalike_cases import CASES, check_case
 
 pytestmark = pytest.mark.timeout(1200)  # with debootstrap
 MB = 1_000_000

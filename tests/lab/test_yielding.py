@@ -6,11 +6,11 @@ import time
 import pytest
 
 from cluster.working.pausing import IN_USE, QUIET_S
-from node.running.processes import read_process
+from node.kernel.processes import read_process
 from roles.machine_sharing import BUSY_S, IDLE_S
+from tests.support.clusters.nodes import Member
 from tests.support.figures import within
 from tests.support.helpers import until
-from tests.support.nodes import Member
 
 pytest.importorskip("psutil")
 BURN = "while :; do :; done"

@@ -3,8 +3,8 @@
 import pytest
 
 from node import _HEAP
+from tests.support.clusters.nodes import Member
 from tests.support.helpers import environ_of
-from tests.support.nodes import Member
 
 
 @pytest.mark.medium

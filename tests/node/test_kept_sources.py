@@ -4,8 +4,8 @@ import shutil
 
 import pytest
 
+from tests.support.clusters.nodes import Member
 from tests.support.helpers import copy_program
-from tests.support.nodes import Member
 
 
 @pytest.mark.medium

@@ -22,14 +22,13 @@ from node.links.beacons import bound
 from node.links.discovery import STRANGERS_MAX
 from node.tls.cookie_keys import key_of
 from node.tls.tls_session import TlsSession
-from node.wire import KINDS, Closed, End, PeerHello
+from node.wire import KINDS, Closed, LinkEnd, PeerHello
 from records.checks import canonical
 from records.keys import NUMBER_MAX
 from records.needs import Needs, encode_needs
 from tests.support import figures
-from tests.support.figures import took
-from tests.support.helpers import PATIENCE_S, free_port, memory_of, until
-from tests.support.link_pairs import (
+from tests.support.clusters.nodes import Member, await_component, await_equal
+from tests.support.fakes.link_pairs import (
     ALICE,
     BOB,
     PASSPHRASE,
@@ -41,10 +40,11 @@ from tests.support.link_pairs import (
     server,
     weakened,
 )
-from tests.support.nodes import Member, await_component, await_equal
-from tests.support.offline_comrade import OfflineComrade
-from tests.support.sample_members import facts
-from tests.support.sample_records import MALFORMED
+from tests.support.fakes.offline_comrade import OfflineComrade
+from tests.support.figures import took
+from tests.support.helpers import PATIENCE_S, free_port, memory_of, until
+from tests.support.samples.sample_members import facts
+from tests.support.samples.sample_records import MALFORMED
 
 GHOST = PeerHello("cccccccccccccccc", "cccccccccccccccc")
 ANSWER = wire.HELLO.size + wire.ACCEPTED_BYTES
@@ -109,13 +109,13 @@ def test_only_equal_cookies_authenticate_and_both_ends_learn_the_cause():
     flipped = bytes([SECRET[0] ^ 1]) + SECRET[1:]
     for other in (PASSPHRASE, b"1-" + SECRET, flipped):
         pair = Pair(client(other), server())
-        assert pair.closed == {0: End.WRONG_COOKIE, 1: End.WRONG_COOKIE}
+        assert pair.closed == {0: LinkEnd.WRONG_COOKIE, 1: LinkEnd.WRONG_COOKIE}
         assert not (pair.ends[0].peer or pair.ends[1].peer)
         assert SECRET not in b"".join(pair.messages)
     impostor = client(b"a" * 64)  # It has read the fingerprint on the LAN.
     impostor._accepted = {key_of(SECRET).fingerprint: key_of(b"a" * 64)}
     pair = Pair(impostor, server())
-    assert pair.closed[1] is End.WRONG_COOKIE and pair.messages[3] == b""
+    assert pair.closed[1] is LinkEnd.WRONG_COOKIE and pair.messages[3] == b""
 
 
 def test_an_altered_or_replayed_handshake_opens_no_link():
@@ -149,12 +149,12 @@ def test_an_altered_or_replayed_handshake_opens_no_link():
 def test_other_versions_copies_ghosts_and_other_protocols_are_distinguished():
     later = server()
     later._hello = later._hello[:8] + b"\0\x63" + later._hello[10:]
-    assert Pair(client(), later).closed[0] is End.WRONG_VERSION
+    assert Pair(client(), later).closed[0] is LinkEnd.WRONG_VERSION
     later = server()
     later._hello = later._hello[:8] + b"\0\x0a" + later._hello[10:]
-    assert Pair(client(), later).closed[0] is End.UNENCRYPTED
+    assert Pair(client(), later).closed[0] is LinkEnd.UNENCRYPTED
     copy = BOB._replace(node=ALICE.node)
-    assert Pair(client(), server(me=copy)).closed == {1: End.COPY, 0: End.COPY}
+    assert Pair(client(), server(me=copy)).closed == {1: LinkEnd.COPY, 0: LinkEnd.COPY}
     assert Pair(client(me=GHOST), server()).ends[1].peer == GHOST
     for junk in (b"GET / HTTP/1.1\r\n", b"\0", b"leoronic\0\5"):
         with pytest.raises(Closed, match="NOT_OURS"):
@@ -210,8 +210,8 @@ def test_a_failed_dial_reports_its_cause(ends):
     wrong, refused = ends.dial(client(b"a" * 64)), ends.dial(client(), "127.0.0.9")
     gone = ends.dial(client(), own="192.0.2.1")
     ends.until(lambda: len(ends.ended) == 4)
-    assert (wrong.ended, refused.ended) == (End.WRONG_COOKIE, End.REFUSED)
-    assert gone.ended is End.SILENT
+    assert (wrong.ended, refused.ended) == (LinkEnd.WRONG_COOKIE, LinkEnd.REFUSED)
+    assert gone.ended is LinkEnd.SILENT
     with socket.socket() as silent:
         silent.bind(("127.0.0.3", ends.port))
         silent.listen(5)
@@ -221,11 +221,11 @@ def test_a_failed_dial_reports_its_cause(ends):
         assert late.ended is None
         ends.loop.now += 0.01
         ends.loop.turn()
-        assert late.ended is End.SILENT
+        assert late.ended is LinkEnd.SILENT
         busy = ends.dial(client(), "127.0.0.3")
         silent.accept()[0].close(), silent.accept()[0].close()
         ends.until(lambda: busy.ended)
-    assert busy.ended is End.EOF
+    assert busy.ended is LinkEnd.EOF
 
 
 @pytest.mark.parametrize("how", ["flipped", "doubled", "cut"])
@@ -288,7 +288,7 @@ def test_the_reason_for_a_bye_reaches_a_peer_that_is_still_writing(ends):
         other.send("RECORDS", {"text": "x" * 50000})
     one.send("BYE", {"why": "stopping"})
     ends.until(lambda: one.ended and other.ended)
-    assert (other.ended, other.how) == (End.STOPPING, "stopping")
+    assert (other.ended, other.how) == (LinkEnd.STOPPING, "stopping")
 
 
 def test_the_queue_for_a_peer_that_reads_nothing_is_bounded(ends):
@@ -296,7 +296,7 @@ def test_the_queue_for_a_peer_that_reads_nothing_is_bounded(ends):
     for _ in range(100):
         one.send("RECORDS", {"text": "x" * 100000})
         one.flush()
-    assert one.ended is End.SILENT and ends.ended == [one]
+    assert one.ended is LinkEnd.SILENT and ends.ended == [one]
 
 
 def read_until_closed(sock):
@@ -445,7 +445,7 @@ def test_a_peer_that_avoids_tls_1_3_changes_nothing(pair, monkeypatch, how, is_g
         weakened(monkeypatch, how, is_client=True)
     peer.on_peer = lambda link: link.send("RECORDS", wire.decode(payload))
     peer.until(lambda: peer.link.ended)
-    assert peer.link.codec.peer and peer.link.ended is not End.SILENT
+    assert peer.link.codec.peer and peer.link.ended is not LinkEnd.SILENT
     assert state() == before
 
 

@@ -8,7 +8,7 @@ import pytest
 from node import packed_json
 from node.view import entries
 from node.view.directory_index import Scope
-from node.view.mirror import Mirror, Supply, Unanswered
+from node.view.server.mirror import Mirror, MirrorSource, Unanswered
 
 LIMIT = 1 << 20
 
@@ -43,7 +43,9 @@ def test_a_listing_over_the_limit_is_denied_except_on_its_own_machine(monkeypatc
 
     def look_up(count, is_local):
         body = entries.pack({f"photo {n}.jpg": row for n in range(count)})
-        supply = Supply(lambda request, on_answer: on_answer({}, body), scope, is_local)
+        supply = MirrorSource(
+            lambda request, on_answer: on_answer({}, body), scope, is_local
+        )
         mirror = Mirror(supply, None, (), {})
         with pytest.raises(Unanswered):
             mirror.names("/")

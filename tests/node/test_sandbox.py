@@ -14,11 +14,18 @@ import threading
 import pytest
 
 import sandbox
-from node.running import disks, output_capture, resources, slots
+from node.kernel import resources
+from node.running import disks, output_capture, slots
 from records.needs import COMMAND_BYTES_MAX, File
-from tests.support import sandbox_box
+from tests.support.fakes import sandbox_box
+from tests.support.fakes.sandbox_box import (
+    LEAVE_A_PROCESS,
+    MIB,
+    Box,
+    are_gone,
+    processes_in,
+)
 from tests.support.helpers import CHECKOUT, is_alive
-from tests.support.sandbox_box import LEAVE_A_PROCESS, MIB, Box, are_gone, processes_in
 
 box = sandbox_box.box
 
@@ -182,7 +189,7 @@ NODE = """
 import os, sys
 sys.path[:0] = [%r]
 from pathlib import Path
-from tests.support.sandbox_box import Box
+from tests.support.fakes.sandbox_box import Box
 box = Box(Path(sys.argv[1]))
 box.start("cat in.txt; echo $$ >pid0; sleep 1000; :", files=(box.file("in.txt", b"x"),))
 box.start("env -i setsid sh -c 'trap \\"\\" TERM HUP; echo $$ >pid1; sleep 1000; :'; :")

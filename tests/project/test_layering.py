@@ -34,7 +34,8 @@ LAYERS = {
         departure job_ends""",
     "node": """advice
         __init__ disk errors futures log loop patterns program terminal text tls
-        inotify packed_json remembered version wire
+        packed_json remembered version wire
+        kernel
         config kept_sources
         links
         contents
@@ -47,6 +48,11 @@ LAYERS = {
         runs
         delivery
         relay""",
+    "node.view": """abilities entries places view_frames __init__
+        chunk_cache directory_index served_bytes trace_file
+        caller packs
+        server seal writes
+        worker""",
     "commands": """port
         bash machines
         following software
@@ -54,10 +60,10 @@ LAYERS = {
         adding overview tasks
         submit
         seven_fields pool web
-        verbs old_shells attaching completion control
-        programs
+        verbs remote_functions old_shells attaching completion control
+        setup manual
         boot borrow""",
-    "roles": """result_locations job_outlooks interims idle_memory kept_copies
+    "roles": """result_locations job_answers interims idle_memory kept_copies
         deliveries node_files output_readers gauges machine_sharing shared_inputs
         starting updating node_requests
         job_watch notices notice_services
@@ -75,6 +81,26 @@ LAYERS = {
 }
 # net.py is at the top by name, and lies between these two parts of node/.
 BELOW_NET, ABOVE_NET = "node.wire", "node.links"
+# The core. It is pure, and imports nothing outside itself.
+CORE = ("records.", "cluster.", "taskqueue", "conditions")
+# The optional parts, by the beginnings of their modules' names. SHARED is in none.
+OPTIONAL = {
+    "the pool": (
+        *("python.leoronic.", "commands.pool."),
+        *("node.runs.interim", "roles.interims"),
+    ),
+    "Snakemake": ("python.snakemake_executor_plugin_leoronic.",),
+    "the page": ("commands.web.",),
+    "borrowing": ("commands.borrow.", "roles.pilot", "roles.shared_inputs"),
+    "the stick": ("commands.boot.",),
+}
+# The only modules that import an optional part: they connect verbs and roles.
+# commands/verbs.py has no import, since it names the modules of its verbs.
+CONNECTIONS = {
+    "commands.remote_functions": {"commands.pool.staged_inputs"},
+    "roles.machine": {"commands.web.web"},
+    "roles.node_requests": {"roles.interims"},
+}
 # Files that share a name, because they are the same thing for two owners.
 SAME_THING = {
     "control": "the control port: its server, and the pool's client of it",
@@ -107,7 +133,8 @@ HEAVY = set(
     "tempfile traceback multiprocessing unittest urllib http xml".split()
 )
 SHORT_LIVED = re.compile(  # modules that no lasting node loads
-    r"commands\.(borrow|programs|web)\..*|roles\.(pilot|shared_inputs)|"
+    r"commands\.(manual|setup|web)\..*|roles\.(pilot|shared_inputs)|"
+    r"commands\.borrow\.(?!borrowable).*|"
     r"commands\.boot\.(?!console|clock_lag).*|"
     r"node\.update\.(?!receiving).*|python\..*"
 )
@@ -137,11 +164,7 @@ SOURCES = {
         ]
     )
 }
-PURE = [
-    n
-    for n in SOURCES
-    if n.startswith(("cluster.", "records.")) or n in ("taskqueue", "conditions")
-]
+PURE = [name for name in SOURCES if name.startswith(CORE)]
 
 
 @lru_cache(maxsize=None)
@@ -218,6 +241,23 @@ def test_node_and_cluster_do_not_know_each_other_and_the_clients_know_neither():
 
     assert "cluster" not in tops("node.", "net", "sandbox")
     assert tops("python.") == {"python"}
+
+
+def optional_part_of(name):
+    """Return the optional part that a module belongs to, or None."""
+    if name not in SOURCES or name in SHARED:
+        return None
+    return next((part for part in OPTIONAL if name.startswith(OPTIONAL[part])), None)
+
+
+def test_only_the_connections_import_an_optional_part_from_outside_it():
+    assert {optional_part_of(name) for name in SOURCES} == {None, *OPTIONAL}
+    found = defaultdict(set)
+    for name in SOURCES:
+        for module in imported(name):
+            if optional_part_of(module) not in (None, optional_part_of(name)):
+                found[name].add(module)
+    assert found == CONNECTIONS
 
 
 def test_a_node_imports_only_the_shared_modules_of_the_pool():

@@ -16,9 +16,9 @@ import pytest
 import conditions
 from node import program, wire
 from node.config import node_settings
+from tests.support.clusters.nodes import Member
 from tests.support.helpers import CHECKOUT
 from tests.support.manual_examples import GUIDE, JARGON, examples, fenced, normal
-from tests.support.nodes import Member
 
 PATHS = [CHECKOUT / "README.md", CHECKOUT / "tests/README.md"]
 PATHS += sorted(CHECKOUT.glob("docs/**/*.md"))

@@ -17,7 +17,7 @@ from node import program
 from node.version import VERSION
 from tests.support import requires
 from tests.support.helpers import CHECKOUT, copy_program
-from tests.support.package_builds import PIP, first_session, install, run
+from tests.support.versions.package_builds import PIP, first_session, install, run
 
 pytestmark = pytest.mark.timeout(300)
 SECRET = "the cookie of the user who builds a package"

@@ -10,9 +10,9 @@ import pytest
 
 from node.config import homes
 from tests.support import requires
+from tests.support.clusters.nodes import PATIENCE_S, Member
 from tests.support.helpers import CHECKOUT, until
 from tests.support.manual_examples import GUIDE, MORE_RECIPES, fenced
-from tests.support.nodes import PATIENCE_S, Member
 
 pytestmark = pytest.mark.slow
 

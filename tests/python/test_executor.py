@@ -9,12 +9,12 @@ import pytest
 
 from leoronic.pool import batches
 from leoronic.pool.queued import TASK_S
-from tests.support import releases
+from tests.support.clusters.nodes import Cluster, until
+from tests.support.clusters.real_ghosts import GhostCluster
 from tests.support.helpers import CHECKOUT, PATIENCE_S, is_alive
-from tests.support.nodes import Cluster, until
-from tests.support.pool_scripts import AS_TASKS, VERSIONS, begin, run
-from tests.support.real_ghosts import GhostCluster
+from tests.support.pools.pool_scripts import AS_TASKS, VERSIONS, begin, run
 from tests.support.tiers import extra
+from tests.support.versions import releases
 
 pytestmark = pytest.mark.medium
 SQUARES = """
@@ -71,7 +71,7 @@ def test_a_pool_passes_the_executor_tests_of_the_standard_library(version):
     with Cluster(1, first=85, env={"PATH": path}) as cluster:
         (node,) = cluster.nodes
         env = dict(node.env, PYTHONPATH=str(CHECKOUT / "python"))
-        words = [python, str(CHECKOUT / "tests/support/stdlib_executor_cases.py")]
+        words = [python, str(CHECKOUT / "tests/support/pools/stdlib_executor_cases.py")]
         done = subprocess.run(words, env=env, stderr=subprocess.PIPE, timeout=590)
         assert done.returncode == 0, done.stderr.decode()
 

@@ -11,9 +11,15 @@ import zipfile
 
 import pytest
 
+from tests.support.clusters.nodes import Cluster
 from tests.support.helpers import CHECKOUT
-from tests.support.nodes import Cluster
-from tests.support.pool_scripts import HERE, NEWEST, VERSIONS, run, scientific_python
+from tests.support.pools.pool_scripts import (
+    HERE,
+    NEWEST,
+    VERSIONS,
+    run,
+    scientific_python,
+)
 from tests.support.tiers import extra
 
 HELPER = """
@@ -71,7 +77,7 @@ def run_cases(node, folder, python, *arguments):
     (folder / "lazy" / "inner.py").write_text("from helper import *\nVALUE = triple(2)")
     (folder / "helper.py").write_text(HELPER)
     (folder / "data.txt").write_text("beside")
-    shutil.copy(str(CHECKOUT / "tests/support/pool_cases.py"), str(folder))
+    shutil.copy(str(CHECKOUT / "tests/support/pools/pool_cases.py"), str(folder))
     env = dict(node.env, PYTHONPATH=str(CHECKOUT / "python"), POOL_CASE="11")
     words = [python, "-uB", "pool_cases.py", *arguments]
     done = subprocess.run(
@@ -103,7 +109,8 @@ def test_calls_have_the_state_that_a_forked_process_has(near, folder, options):
     def lines(where, *arguments):
         (folder / where / "script").mkdir(parents=True)
         script = shutil.copy(
-            CHECKOUT / "tests/support/pool_state_cases.py", folder / where / "script"
+            CHECKOUT / "tests/support/pools/pool_state_cases.py",
+            folder / where / "script",
         )
         env = dict(near.env, PYTHONPATH=str(CHECKOUT / "python"))
         env.update(INHERITED_1="one", NAMED="named")

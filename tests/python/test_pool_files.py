@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.distant_worker import distant_cluster
+from tests.support.clusters.distant_worker import distant_cluster
+from tests.support.clusters.nodes import Cluster
 from tests.support.helpers import CHECKOUT
-from tests.support.nodes import Cluster
-from tests.support.pool_scripts import AS_TASKS, HERE, NEWEST, begin, run
+from tests.support.pools.pool_scripts import AS_TASKS, HERE, NEWEST, begin, run
 from tests.support.tiers import extra
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -38,7 +38,7 @@ class Place:
 
     def compare(self, cases, *options, repeated=()):
         """Check that a pool prints what processes do, and which calls it repeats."""
-        text = (CHECKOUT / "tests/support/pool_file_cases.py").read_text()
+        text = (CHECKOUT / "tests/support/pools/pool_file_cases.py").read_text()
         local, found = (
             self.output(self.folder(), text, **{"sys.argv": ["", cases, *words]})
             for words in (["processes"], options)

@@ -8,9 +8,9 @@ import sys
 
 import pytest
 
+from tests.support.clusters.nodes import Cluster
 from tests.support.helpers import CHECKOUT
-from tests.support.nodes import Cluster
-from tests.support.pool_scripts import (
+from tests.support.pools.pool_scripts import (
     AS_TASKS,
     HERE,
     NEWEST,
@@ -350,7 +350,7 @@ if __name__ == "__main__":
 )
 def test_enumerations_and_structures_are_sent_by_value(node, tmp_path, here, there):
     def lines(argument):
-        words = [here, "-B", str(CHECKOUT / "tests/support/pool_class_cases.py")]
+        words = [here, "-B", str(CHECKOUT / "tests/support/pools/pool_class_cases.py")]
         env = dict(node.env, PYTHONPATH=str(CHECKOUT / "python"))
         out = subprocess.check_output([*words, argument], cwd=str(tmp_path), env=env)
         return out.splitlines()

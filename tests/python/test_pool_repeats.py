@@ -9,9 +9,9 @@ from contextlib import ExitStack
 import pytest
 
 from tests.support import requires
+from tests.support.clusters.nodes import Cluster
 from tests.support.helpers import until
-from tests.support.nodes import Cluster
-from tests.support.pool_scripts import AS_TASKS, run
+from tests.support.pools.pool_scripts import AS_TASKS, run
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 FAR = "127.0.0.172"

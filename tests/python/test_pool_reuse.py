@@ -5,12 +5,12 @@ import os
 
 import pytest
 
-from tests.support import releases
-from tests.support.distant_worker import distant_cluster
+from tests.support.clusters.distant_worker import distant_cluster
+from tests.support.clusters.nodes import Cluster
 from tests.support.helpers import CHECKOUT
-from tests.support.nodes import Cluster
-from tests.support.pool_scripts import AS_TASKS, HERE, begin, run
+from tests.support.pools.pool_scripts import AS_TASKS, HERE, begin, run
 from tests.support.tiers import extra
+from tests.support.versions import releases
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 

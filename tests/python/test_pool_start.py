@@ -6,10 +6,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.support.clusters.nodes import Cluster
 from tests.support.helpers import copy_program, until
-from tests.support.nodes import Cluster
-from tests.support.pool_scripts import run
-from tests.support.updates import append
+from tests.support.pools.pool_scripts import run
+from tests.support.versions.updates import append
 
 pytestmark = pytest.mark.slow
 SQUARES = """

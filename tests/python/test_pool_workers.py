@@ -5,10 +5,10 @@ import socket
 import pytest
 
 from tests.python.test_pool_files import Place
-from tests.support.distant_worker import distant_cluster
-from tests.support.nodes import Cluster
-from tests.support.pool_scripts import AS_TASKS, HERE, VERSIONS
-from tests.support.real_ghosts import GhostCluster
+from tests.support.clusters.distant_worker import distant_cluster
+from tests.support.clusters.nodes import Cluster
+from tests.support.clusters.real_ghosts import GhostCluster
+from tests.support.pools.pool_scripts import AS_TASKS, HERE, VERSIONS
 from tests.support.tiers import extra
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -99,9 +99,9 @@ def add():
     os.utime("sum", (5, 5))
     return os.getpid()
 
-from leoronic.pool.file_checks import Basis
-usual = Basis.note_delivery  # as on a disk with coarse times, or with a wrong clock
-Basis.note_delivery = lambda *words: (os.utime("sum", (9, 9)), usual(*words))
+from leoronic.pool.file_checks import WorkerLooks
+usual = WorkerLooks.note_delivery  # as on a disk with coarse times, or with a wrong clock
+WorkerLooks.note_delivery = lambda *words: (os.utime("sum", (9, 9)), usual(*words))
 with Cluster(max_workers=1) as pool:
     pids = {Path("term").write_text(x) and pool.submit(add).result() for x in "abc"}
 print(len(pids), Path("sum").read_text())
@@ -182,9 +182,9 @@ def add(name):
     with open(name, "a") as file:
         file.write("x")
 
-from leoronic.inputs.call_files import Manner
+from leoronic.inputs.call_files import Workaround
 with Cluster(max_workers=1) as pool:
-    pool._backlog.manners["add"] = frozenset([Manner.WITHOUT_VIEW, Manner.IN_PLACE])
+    pool._backlog.manners["add"] = frozenset([Workaround.WITHOUT_VIEW, Workaround.IN_PLACE])
     for _ in range(3):
         calls = [pool.submit(add, "shared") for _ in range(20)]
         [call.result() for call in calls]

@@ -3,8 +3,8 @@
 import pytest
 
 from node.update.sources import Sources
+from tests.support.clusters.nodes import Member
 from tests.support.helpers import copy_program
-from tests.support.nodes import Member
 
 FAILING = "raise SystemExit('the wrong module was imported')\n"
 

@@ -8,9 +8,9 @@ import sys
 
 import pytest
 
-from tests.support.distant_worker import distant_cluster
-from tests.support.nodes import until
-from tests.support.workflows import (
+from tests.support.clusters.distant_worker import distant_cluster
+from tests.support.clusters.nodes import until
+from tests.support.pools.workflows import (
     contents,
     installed_snakemake,
     run,

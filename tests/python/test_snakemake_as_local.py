@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from tests.support.distant_worker import distant_cluster
-from tests.support.workflows import contents, run, start, write_files
+from tests.support.clusters.distant_worker import distant_cluster
+from tests.support.pools.workflows import contents, run, start, write_files
 
 pytestmark = [
     pytest.mark.slow,

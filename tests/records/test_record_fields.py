@@ -6,9 +6,9 @@ from node.version import FORMAT, PROTOCOL
 from records import encoding, needs, record
 from records.needs import NEEDS, SUBMITTER
 from records.submitter import Submitter
+from tests.support.clusters.nodes import Cluster
 from tests.support.helpers import copy_program, until
-from tests.support.nodes import Cluster
-from tests.support.updates import Ghost, edit
+from tests.support.versions.updates import Ghost, edit
 
 # Older nodes set aside a record with any other field or phase. So if this changes after
 # a release, raise PROTOCOL and FORMAT in node/version.py, and here.

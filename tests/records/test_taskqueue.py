@@ -20,7 +20,16 @@ from records.needs import Needs
 from records.record import FINAL, NewTask, Phase, State
 from taskqueue import Queue
 from tests.support.helpers import CHECKOUT
-from tests.support.sample_records import GOOD, KEY, MALFORMED, RUN_KEY, V, W, add, make
+from tests.support.samples.sample_records import (
+    GOOD,
+    KEY,
+    MALFORMED,
+    RUN_KEY,
+    V,
+    W,
+    add,
+    make,
+)
 from tests.support.tiers import seed_tiers
 
 

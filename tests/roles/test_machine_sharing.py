@@ -1,4 +1,4 @@
-"""Sharing a machine: pause and resume on real nodes, the hours, and the sensors."""
+"""MachineSharing a machine: pause and resume on real nodes, the hours, and the sensors."""
 
 import importlib.util
 import os
@@ -10,10 +10,10 @@ import pytest
 
 from cluster.working.pausing import IN_USE
 from node import OPTIONS
-from node.running.processes import read_process
+from node.kernel.processes import read_process
+from tests.support.clusters.nodes import Member
+from tests.support.clusters.real_ghosts import GhostCluster
 from tests.support.helpers import CHECKOUT, free_port, is_alive, until
-from tests.support.nodes import Member
-from tests.support.real_ghosts import GhostCluster
 
 HAS_PSUTIL = importlib.util.find_spec("psutil") is not None
 ADDRESS = "127.0.0.131"
@@ -114,8 +114,8 @@ SENSE = """
 import sys
 from types import SimpleNamespace
 sys.path.append(%r)
-from roles.machine_sharing import Sharing
-sharing = Sharing.__new__(Sharing)
+from roles.machine_sharing import MachineSharing
+sharing = MachineSharing.__new__(MachineSharing)
 sharing._config = SimpleNamespace(yields=False, max_temp=80)
 sharing._sensed = ["LEORONIC_MAX_TEMP"]
 reading, problem = sharing._sense()

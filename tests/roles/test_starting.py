@@ -6,7 +6,7 @@ import signal
 import pytest
 
 from tests.support.helpers import until
-from tests.support.netlab import lab
+from tests.support.machines.netlab import lab
 
 __all__ = ["lab"]
 

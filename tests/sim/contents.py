@@ -100,7 +100,9 @@ class Network:
         for sender, receiver in hops:
             self.sent[sender.name] += size
             self.received[receiver.name] += size
-        flow.source.tell(flow.source.node.stock.on_sent, flow.digest, int(size))
+        flow.source.tell(
+            flow.source.node.local_contents.on_sent, flow.digest, int(size)
+        )
 
 
 class Store:
@@ -108,13 +110,13 @@ class Store:
 
     def report_files(self, node):
         for digest in sorted(self.host.files):
-            node.stock.on_stored(digest, self.world.sizes[digest])
+            node.local_contents.on_stored(digest, self.world.sizes[digest])
 
     def store(self, digest, size):
         self.world.judge.on_store(self, digest)
         self.world.sizes[digest] = size
         self.host.files.add(digest)
-        self.tell(self.node.stock.on_stored, digest, size)
+        self.tell(self.node.local_contents.on_stored, digest, size)
 
     def used(self):
         flows = self.world.network.flows.values()
@@ -128,7 +130,7 @@ class Store:
             for digest in sorted(self.host.files - self.node.needed_contents()):
                 if self.used() > most:
                     self.host.files.remove(digest)
-                    self.tell(self.node.stock.on_dropped, digest)
+                    self.tell(self.node.local_contents.on_dropped, digest)
         return self.used() <= most
 
     def _receive(self, digest, source, then, is_direct=False):
@@ -142,7 +144,7 @@ class Store:
     def do_fetch(self, effect):
         def on_end(has_arrived):
             if not has_arrived:
-                self.tell(self.node.stock.on_fetch_failed, effect.digest)
+                self.tell(self.node.local_contents.on_fetch_failed, effect.digest)
 
         self.world.judge.on_fetch(self, effect)
         sources = [

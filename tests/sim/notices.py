@@ -10,7 +10,7 @@ eventually    Once all machines are back, no notice remains.
 
 import random
 
-from cluster.job_ends import Subject, end_of, spans_of
+from cluster.job_ends import NoticeSubject, end_of, spans_of
 from commands.following.reasons import hopeless
 from records.needs import Needs, Workspace
 from records.record import UNFINISHED, NewTask, State
@@ -61,7 +61,9 @@ class Notifying(Faulty):
             return
         core, needs = comrade.node, Needs(workspace=Workspace(), results="*")
         keys = core.adder.reserve(2 * BATCH)
-        subject = Subject("job/" + keys[0]).including(spans_of(core.me.node_id, keys))
+        subject = NoticeSubject("job/" + keys[0]).including(
+            spans_of(core.me.node_id, keys)
+        )
         home = self.machines[name].process.node.me.node_id + ":/"
         commands = [
             f"{rng.uniform(0.1, 1):.1f} " + rng.choice(["0", "1", "0 =100000 out"])

@@ -17,14 +17,14 @@ from cluster.replication.membership import Membership
 from cluster.replication.persistence import Persistence
 from cluster.replication.replication import Replication
 from cluster.scheduling import pairing, scheduler, verdicts
-from cluster.scheduling.deadends import DeadEnds
 from cluster.scheduling.scheduler import Scheduler
+from cluster.scheduling.unrunnable import UnrunnableTasks
 from cluster.scheduling.verdicts import Verdicts
 from cluster.scheduling.way_choice import WayChoice
-from cluster.working import rivalry, worker
+from cluster.working import rival_runs, worker
 from cluster.working.worker import RunKeeper
 from records.purged import Purged
-from records.record import Phase, Record, Standing
+from records.record import Phase, Record, Restrictions
 from records.ways import Way
 from taskqueue import Queue
 from tests.cluster.replication import test_membership as ballots
@@ -379,7 +379,7 @@ rule(
 )
 rule(
     "a job avoids the machines that its runs blame",
-    (Verdicts, "standing", always(Standing())),
+    (Verdicts, "restrictions", always(Restrictions())),
     random_seeds,
     4,
 )
@@ -391,7 +391,7 @@ rule(
 )
 rule(
     "a failure that cannot be checked counts",
-    (DeadEnds, "_uphold", nothing),
+    (UnrunnableTasks, "_uphold", nothing),
     random_seeds,
     4,
 )
@@ -405,7 +405,7 @@ rule(
 )
 rule(
     "a failure leaves the outcome to a rival",
-    (rivalry, "defers", no),
+    (rival_runs, "defers", no),
     racing.test_an_original_that_fails_leaves_the_copy_alone,
 )
 rule(
@@ -420,7 +420,7 @@ rule(
 
 rule(
     "a void run is no attempt",
-    (worker, "verdict_on", always(verdicts.Ruling())),
+    (worker, "verdict_on", always(verdicts.RunDecision())),
     random_seeds,
     2,
 )

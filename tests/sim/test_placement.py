@@ -378,7 +378,9 @@ def test_a_task_goes_to_the_node_that_has_an_earlier_version_of_its_input(holder
     origin.node.executor.offer["draining"] = True
     for name, one in (("a", old), (holder, old), ("a", new)):
         world.hosts[name].process.store(one.digest, one.size)
-    origin.tell(origin.node.stock.on_estimated, new.digest, (Estimate(MB, old.digest),))
+    origin.tell(
+        origin.node.local_contents.on_estimated, new.digest, (Estimate(MB, old.digest),)
+    )
     world.run(2)
     duration(world, tasks)
     assert begun(world) == [holder]

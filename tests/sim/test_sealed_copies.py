@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from cluster.working import rivalry
+from cluster.working import rival_runs
 from records.record import Phase, State
 from tests.sim.faults import records
 from tests.sim.homes import WIFI, WIRED, Home
@@ -158,7 +158,7 @@ def test_a_copy_that_wins_is_no_attempt():
 def test_the_failure_of_the_original_counts_and_stops_the_copy():
     world = misjudged(b=1)
     assert outcome(world, late_task(world, "10 1")) == (State.FAILED, "b")
-    assert [run.detail["why"] for run in copies(world)] == [rivalry.SUPERFLUOUS]
+    assert [run.detail["why"] for run in copies(world)] == [rival_runs.SUPERFLUOUS]
 
 
 def test_a_copy_that_fails_is_not_repeated():
@@ -197,7 +197,10 @@ def test_a_copy_gives_way_to_a_task_and_starts_again_after_it():
     world.run(0.2)
     assert begun(world, other) == ["a"]
     assert outcome(world, key) == (State.DONE, "a")
-    assert {run.detail.get("why") for run in copies(world)} == {rivalry.DISPLACED, None}
+    assert {run.detail.get("why") for run in copies(world)} == {
+        rival_runs.DISPLACED,
+        None,
+    }
 
 
 def test_a_laptop_that_is_drained_drops_its_copy():
@@ -205,7 +208,7 @@ def test_a_laptop_that_is_drained_drops_its_copy():
     key = late_task(world)
     world.offer("a", draining=True)
     assert outcome(world, key) == (State.DONE, "b")
-    assert [run.detail["why"] for run in copies(world)] == [rivalry.WITHDRAWN]
+    assert [run.detail["why"] for run in copies(world)] == [rival_runs.WITHDRAWN]
 
 
 def test_a_copy_that_is_lost_uses_up_no_attempt():

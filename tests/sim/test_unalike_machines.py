@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.scheduling import deadends
+from cluster.scheduling import unrunnable
 from cluster.scheduling.verdicts import DOUBTS_MAX
 from commands.following import reasons
 from records.record import Phase, State
@@ -154,7 +154,7 @@ def test_failures_count_after_a_single_wait_for_an_absent_last_resort():
     world.node("a").executor.offer["paused"] = "x"
     add(world, 30, "1 1")
     world.kill("a")
-    records = finish(world, "b", deadends.AWAY_S + 30)
+    records = finish(world, "b", unrunnable.AWAY_S + 30)
     assert states(records) == {State.FAILED}
 
 

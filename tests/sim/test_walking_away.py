@@ -9,7 +9,7 @@ import random
 import pytest
 
 from cluster.contents.due_results import DueResults
-from cluster.departure import Departure, Leave
+from cluster.departure import Departure, PowerOffAnswer
 from cluster.replication.adding import Adder
 from records.needs import Needs
 from records.record import NewTask, State
@@ -90,12 +90,16 @@ class Laptop:
         def is_decided():
             self.said.update([self.departure.decide(unfinished)] if unfinished else [])
             self.reasons.add(self.departure.why)
-            may_go = self.said & {Leave.ALONE, Leave.MOSTLY, Leave.YES}
+            may_go = self.said & {
+                PowerOffAnswer.ALONE,
+                PowerOffAnswer.MOSTLY,
+                PowerOffAnswer.YES,
+            }
             assert self.departure.why or may_go or not self.said
-            return Leave.YES in self.said or not unfinished
+            return PowerOffAnswer.YES in self.said or not unfinished
 
         assert self.world.until(is_decided, 200)
-        return Leave.YES in self.said
+        return PowerOffAnswer.YES in self.said
 
     def finishes_after(self, fault):
         world = self.world
@@ -131,28 +135,33 @@ def test_once_it_is_said_the_job_finishes_without_the_caller(seed):
 def test_it_is_said_after_a_first_success_elsewhere(caller, other, kind, words):
     laptop = Laptop({other: kind}, caller=caller)
     laptop.map(words, large_files(1))
-    assert laptop.may_leave() and laptop.said == {Leave.NOT_YET, Leave.YES}
+    assert laptop.may_leave() and laptop.said == {
+        PowerOffAnswer.NOT_YET,
+        PowerOffAnswer.YES,
+    }
     assert laptop.finishes_after("power_off")
 
 
 @pytest.mark.parametrize(
     "kinds, job, answer",
     [
-        ({}, {}, Leave.ALONE),
-        ({"x": "new"}, {}, Leave.NO),
-        ({"b": "viewless"}, {"words": "+convert"}, Leave.NO),
-        ({"b": "viewless"}, {"words": "unsent"}, Leave.NOT_YET),
-        ({"b": "old"}, {"words": "rare"}, Leave.NOT_YET),
-        ({"b": "new"}, {"words": "private"}, Leave.NO),
-        ({"b": "new"}, {"may_repeat": False}, Leave.NO),
-        ({"b": "new"}, {"conditions": ("worker:tag a",)}, Leave.NO),
+        ({}, {}, PowerOffAnswer.ALONE),
+        ({"x": "new"}, {}, PowerOffAnswer.NO),
+        ({"b": "viewless"}, {"words": "+convert"}, PowerOffAnswer.NO),
+        ({"b": "viewless"}, {"words": "unsent"}, PowerOffAnswer.NOT_YET),
+        ({"b": "old"}, {"words": "rare"}, PowerOffAnswer.NOT_YET),
+        ({"b": "new"}, {"words": "private"}, PowerOffAnswer.NO),
+        ({"b": "new"}, {"may_repeat": False}, PowerOffAnswer.NO),
+        ({"b": "new"}, {"conditions": ("worker:tag a",)}, PowerOffAnswer.NO),
     ],
 )
 def test_it_is_never_said_to_a_caller_that_is_needed(kinds, job, answer):
     laptop = Laptop(kinds)
     laptop.map(**job)
     assert not laptop.may_leave() and answer in laptop.said
-    assert answer is not Leave.NOT_YET or any("--send" in x for x in laptop.reasons)
+    assert answer is not PowerOffAnswer.NOT_YET or any(
+        "--send" in x for x in laptop.reasons
+    )
 
 
 @pytest.mark.parametrize(
@@ -194,4 +203,7 @@ def test_it_is_said_only_once_the_trace_serves_every_type_of_file(seed):
 def test_rare_types_of_files_are_mentioned_instead_of_awaited():
     laptop = Laptop({"b": "old"})
     map_of_types(laptop, [*sorted("abcd" * 12), "rare"])
-    assert not laptop.may_leave() and laptop.said == {Leave.NOT_YET, Leave.MOSTLY}
+    assert not laptop.may_leave() and laptop.said == {
+        PowerOffAnswer.NOT_YET,
+        PowerOffAnswer.MOSTLY,
+    }

@@ -1,15 +1,15 @@
 """Ordinary command lines give the same result locally and in every way.
 
-support/as_local.py has the comparison. lab/test_views.py runs the same lines on
+support/samples/as_local.py has the comparison. lab/test_views.py runs the same lines on
 machines that have only Python.
 """
 
 import pytest
 
 from records.ways import Way
-from tests.support import as_local
-from tests.support.distant_worker import distant_cluster
-from tests.support.every_way import tier_for
+from tests.support.clusters.distant_worker import distant_cluster
+from tests.support.clusters.every_way import tier_for
+from tests.support.samples import as_local
 from tests.support.tiers import extra, slow
 
 CASES = [

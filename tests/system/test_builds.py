@@ -4,7 +4,7 @@ import pytest
 
 from records.ways import Way
 from tests.support import requires
-from tests.support.every_way import in_ways
+from tests.support.clusters.every_way import in_ways
 
 pytestmark = pytest.mark.slow
 

@@ -9,10 +9,16 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.clusters.nodes import (
+    Cluster,
+    at_once,
+    await_component,
+    await_equal,
+    others,
+)
 from tests.support.figures import took, within
 from tests.support.helpers import PATIENCE_S, is_alive, until
 from tests.support.interpreters import find_python
-from tests.support.nodes import Cluster, at_once, await_component, await_equal, others
 from tests.support.tiers import slow_except
 
 pytestmark = pytest.mark.medium

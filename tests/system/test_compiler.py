@@ -5,8 +5,8 @@ import shutil
 import pytest
 
 from node.compiler import uncompiled
+from tests.support.clusters.nodes import Member
 from tests.support.helpers import copy_program, until
-from tests.support.nodes import Member
 
 pytestmark = pytest.mark.slow
 

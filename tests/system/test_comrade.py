@@ -18,7 +18,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support import nodes, requires
+from tests.support import requires
+from tests.support.clusters import nodes
+from tests.support.clusters.nodes import Member, await_text, of_user
 from tests.support.figures import took
 from tests.support.helpers import (
     PATIENCE_S,
@@ -29,7 +31,6 @@ from tests.support.helpers import (
     processes_of,
     until,
 )
-from tests.support.nodes import Member, await_text, of_user
 from tests.support.tiers import slow_except
 
 pytestmark = pytest.mark.medium

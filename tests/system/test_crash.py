@@ -16,11 +16,11 @@ from pathlib import Path
 import pytest
 
 from tests.support import figures
-from tests.support.crashes import NEVER, Plan, ask, damage, kill_and_wait, run
-from tests.support.durability_trials import destroyed_disks, knows, power_cuts
+from tests.support.clusters.nodes import Cluster, await_component, await_equal
+from tests.support.faults.crashes import NEVER, Plan, ask, damage, kill_and_wait, run
+from tests.support.faults.durability_trials import destroyed_disks, knows, power_cuts
+from tests.support.faults.killpoints import CALLS
 from tests.support.helpers import PATIENCE_S, until
-from tests.support.killpoints import CALLS
-from tests.support.nodes import Cluster, await_component, await_equal
 from tests.support.tiers import slow_except
 
 ROUNDS = int(os.environ.get("LEORONIC_LAB_ROUNDS") or 10)  # of each trial

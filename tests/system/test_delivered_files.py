@@ -8,9 +8,10 @@ import tarfile
 import pytest
 
 from records.ways import Way
-from tests.support import git_cases, requires
-from tests.support.every_way import VIEWS, in_ways
-from tests.support.round_trips import tree, write
+from tests.support import requires
+from tests.support.clusters.every_way import VIEWS, in_ways
+from tests.support.fakes.round_trips import tree, write
+from tests.support.samples import git_cases
 
 # --- names and disks ------------------------------------------------------------------
 

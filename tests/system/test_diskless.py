@@ -8,10 +8,10 @@ import pytest
 
 from commands.boot.cluster_access import _remembered_comrades
 from records.ways import Way
-from tests.support.every_way import in_ways
+from tests.support.clusters.every_way import in_ways
+from tests.support.clusters.nodes import Cluster
 from tests.support.helpers import until
-from tests.support.netlab import run
-from tests.support.nodes import Cluster
+from tests.support.machines.netlab import run
 
 pytestmark = pytest.mark.slow
 DISKLESS = {"LEORONIC_DISKLESS": "on", "LEORONIC_TAGS": "diskless"}

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from node import wire
-from tests.support.capture import CHACHA20, Capture, first_cipher
-from tests.support.real_ghosts import GhostCluster
-from tests.support.slurmlab import MACHINES, PATIENCE_S, Borrowing, SlurmLab
+from tests.support.clusters.real_ghosts import GhostCluster
+from tests.support.machines.capture import CHACHA20, Capture, first_cipher
+from tests.support.machines.slurmlab import MACHINES, PATIENCE_S, Borrowing, SlurmLab
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 SECRETS = b"SECRET-command", b"SECRET-name", b"SECRET-content", b"secret-CONTENT"

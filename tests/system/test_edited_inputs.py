@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from tests.support.real_ghosts import GhostCluster
+from tests.support.clusters.real_ghosts import GhostCluster
 
 pytestmark = pytest.mark.slow
 MIB = 1 << 20

@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from tests.support.exfat import on_exfat
-from tests.support.round_trips import RoundTrips, tree, write
+from tests.support.fakes.round_trips import RoundTrips, tree, write
+from tests.support.faults.exfat import on_exfat
 
 
 def at_home(tmp_path, line, mirror=True, **files):

@@ -10,8 +10,8 @@ import pytest
 
 from records.ways import Way
 from roles.idle_memory import QUIET_S
-from tests.support.census import counting_program, table_sizes
-from tests.support.every_way import in_ways
+from tests.support.clusters.census import counting_program, table_sizes
+from tests.support.clusters.every_way import in_ways
 from tests.support.helpers import stat_of, until
 
 pytestmark = pytest.mark.slow

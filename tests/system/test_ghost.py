@@ -8,10 +8,10 @@ import time
 import pytest
 
 from node.config.homes import machine_id
+from tests.support.clusters.nodes import Cluster
+from tests.support.clusters.real_ghosts import Ghost, GhostCluster, relays_of
 from tests.support.figures import took, within
 from tests.support.helpers import CHECKOUT, PATIENCE_S, until
-from tests.support.nodes import Cluster
-from tests.support.real_ghosts import Ghost, GhostCluster, relays_of
 from tests.support.tiers import slow_except
 
 

@@ -3,8 +3,8 @@
 import pytest
 
 from records.ways import Way
-from tests.support.every_way import VIEWS, in_ways
-from tests.support.hanging_mounts import hanging_mount
+from tests.support.clusters.every_way import VIEWS, in_ways
+from tests.support.faults.hanging_mounts import hanging_mount
 
 
 @in_ways(Way.FULL)

@@ -3,8 +3,8 @@
 import pytest
 
 from records.ways import Way
-from tests.support.every_way import in_ways
-from tests.support.hanging_mounts import as_root_on, hanging_mount
+from tests.support.clusters.every_way import in_ways
+from tests.support.faults.hanging_mounts import as_root_on, hanging_mount
 
 
 @pytest.fixture

@@ -7,9 +7,8 @@ from contextlib import closing, contextmanager
 import pytest
 
 from records.ways import Way
-from tests.support.every_way import in_ways
-from tests.support.helpers import until
-from tests.support.large_data import (
+from tests.support.clusters.every_way import in_ways
+from tests.support.clusters.large_data import (
     IN_PLACE,
     SMALL_LIMIT,
     Gate,
@@ -18,8 +17,9 @@ from tests.support.large_data import (
     stored,
     sums,
 )
-from tests.support.netlab import run
-from tests.support.user_cluster import give_to
+from tests.support.clusters.user_cluster import give_to
+from tests.support.helpers import until
+from tests.support.machines.netlab import run
 
 SETTINGS_OF_NODES = SMALL_LIMIT
 LATER = "leoronic_map --no-copy --no-wait --name job"

@@ -5,9 +5,9 @@ import os
 import pytest
 
 from records.ways import Way
-from tests.support.every_way import in_ways
+from tests.support.clusters.every_way import in_ways
+from tests.support.clusters.large_data import SMALL_LIMIT, Gate, await_bound, stored
 from tests.support.helpers import until
-from tests.support.large_data import SMALL_LIMIT, Gate, await_bound, stored
 
 SETTINGS_OF_NODES = SMALL_LIMIT
 CHANGED = "has changed or gone since its delivery"

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from records.ways import Way
-from tests.support.every_way import in_ways
+from tests.support.clusters.every_way import in_ways
 from tests.support.helpers import until
 
 REWRITE = 'for n in %s; do leoronic_run "echo $n >.f"; done\n'

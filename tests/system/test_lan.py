@@ -1,7 +1,8 @@
 """Real comrades that find each other by broadcast: the short cases of the laboratory.
 
 `bash tests/run --lab` runs these and tests/lab/. They need root for network namespaces,
-and are skipped without it. No packet leaves this machine; see tests/support/netlab.py.
+and are skipped without it. No packet leaves this machine; see
+tests/support/machines/netlab.py.
 """
 
 import time
@@ -9,14 +10,14 @@ import time
 import pytest
 
 from node.version import PROTOCOL
-from tests.support import netlab
+from tests.support.clusters.nodes import await_component, until
+from tests.support.fakes.link_pairs import PASSPHRASE
 from tests.support.figures import within
 from tests.support.helpers import COOKIE, PATIENCE_S
-from tests.support.link_pairs import PASSPHRASE
-from tests.support.netlab import lab
-from tests.support.nodes import await_component, until
-from tests.support.releases import V1_2
-from tests.support.updates import give_release
+from tests.support.machines import netlab
+from tests.support.machines.netlab import lab
+from tests.support.versions.releases import V1_2
+from tests.support.versions.updates import give_release
 
 __all__ = ["lab"]
 

@@ -4,8 +4,8 @@ from itertools import permutations
 
 import pytest
 
+from tests.support.clusters.nodes import Cluster
 from tests.support.helpers import copy_program
-from tests.support.nodes import Cluster
 
 pytestmark = pytest.mark.slow
 

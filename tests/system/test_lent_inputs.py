@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from node.contents.content_store import digest_of
-from node.view.lending import DIRECT_BYTES_MIN, LENT_BYTES_MIN, has_data_layers
+from node.view.worker.lending import DIRECT_BYTES_MIN, LENT_BYTES_MIN, has_data_layers
 from records.ways import Way
-from tests.support.every_way import VIEWS, in_ways
+from tests.support.clusters.every_way import VIEWS, in_ways
 from tests.support.helpers import children_of, until
 
 pytestmark = pytest.mark.slow
@@ -96,7 +96,7 @@ def test_an_input_that_leaves_the_store_during_a_run_is_fetched(caller, work):
 @in_ways(Way.FULL, Way.LOCAL)
 def test_the_largest_inputs_bypass_the_server_if_the_kernel_can(caller):
     def servers():
-        return children_of(caller.worker.pid, b"node.view.view_server")
+        return children_of(caller.worker.pid, b"node.view.server.view_server")
 
     def served_bytes():
         (pid,) = servers()

@@ -9,10 +9,10 @@ import pytest
 
 from records.ways import Way
 from tests.support import requires
-from tests.support.as_local import PREPARE
-from tests.support.every_way import in_ways
+from tests.support.clusters.every_way import in_ways
 from tests.support.helpers import until
-from tests.support.netlab import run
+from tests.support.machines.netlab import run
+from tests.support.samples.as_local import PREPARE
 
 pytestmark = pytest.mark.slow
 with_callers_programs = in_ways(Way.FULL, Way.LOCAL)

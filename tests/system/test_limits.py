@@ -6,9 +6,15 @@ from commands.adding import fields
 from commands.bash import syntax
 from commands.port.errors import UsageError
 from commands.seven_fields import task_files
-from tests.support.limits import LARGE, SMALL, check_beyond, check_growth, documented
-from tests.support.nodes import Member
-from tests.support.offline_comrade import OfflineComrade, task
+from tests.support.clusters.limits import (
+    LARGE,
+    SMALL,
+    check_beyond,
+    check_growth,
+    documented,
+)
+from tests.support.clusters.nodes import Member
+from tests.support.fakes.offline_comrade import OfflineComrade, task
 from tests.support.tiers import extra
 
 

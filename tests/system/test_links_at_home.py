@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from tests.support.round_trips import tree, write
+from tests.support.fakes.round_trips import tree, write
 from tests.support.tiers import slow_except
 
 AS_LOCAL = [

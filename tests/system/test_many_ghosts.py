@@ -2,11 +2,11 @@
 
 import pytest
 
-from tests.support.fake_ghosts import FakeGhosts
+from tests.support.clusters.nodes import Cluster
+from tests.support.clusters.real_ghosts import relays_of
+from tests.support.fakes.fake_ghosts import FakeGhosts
 from tests.support.figures import note, took
 from tests.support.helpers import cpu_of
-from tests.support.nodes import Cluster
-from tests.support.real_ghosts import relays_of
 
 GHOSTS, TASKS = 200, 2000
 

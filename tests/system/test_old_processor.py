@@ -10,7 +10,7 @@ import pytest
 from records import features
 from records.ways import Way
 from tests.support import requires
-from tests.support.every_way import in_ways
+from tests.support.clusters.every_way import in_ways
 from tests.support.helpers import copy_program, until
 
 pytestmark = pytest.mark.slow

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from tests.support.round_trips import tree
+from tests.support.fakes.round_trips import tree
 
 LOCAL = "from concurrent.futures import ProcessPoolExecutor as Pool\n"
 OURS = "from leoronic import Cluster as Pool\n"

@@ -4,8 +4,8 @@ import shlex
 
 import pytest
 
-from tests.support.real_ghosts import GhostCluster
-from tests.support.round_trips import tree
+from tests.support.clusters.real_ghosts import GhostCluster
+from tests.support.fakes.round_trips import tree
 
 pytestmark = pytest.mark.slow
 

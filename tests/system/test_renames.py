@@ -5,13 +5,14 @@ import sys
 
 import pytest
 
-from node.view import abilities, renaming
+from node.kernel import rename_filter
+from node.view import abilities
 from records.ways import Way
 from tests.support import requires
-from tests.support.as_local import tree
-from tests.support.every_way import VIEWS, in_ways
+from tests.support.clusters.every_way import VIEWS, in_ways
+from tests.support.clusters.nodes import Member
 from tests.support.helpers import until
-from tests.support.nodes import Member
+from tests.support.samples.as_local import tree
 
 pytestmark = pytest.mark.slow
 with_outside_paths = in_ways(Way.FULL, Way.LOCAL)
@@ -23,7 +24,7 @@ PERL = """perl -e '%s'"""
 # Runs a command under a seccomp listener that hears of no call.
 UNDER_LISTENER = f"""
 import os, sys
-exec(open({renaming.__file__!r}).read())
+exec(open({rename_filter.__file__!r}).read())
 CALLS.clear()
 os.set_inheritable(listen(), True)
 os.execvp(sys.argv[1], sys.argv[1:])

@@ -8,11 +8,11 @@ import pytest
 
 from records.ways import Way
 from tests.support import requires
-from tests.support.every_way import in_ways
+from tests.support.clusters.every_way import in_ways
+from tests.support.clusters.nodes import Cluster, Member
+from tests.support.clusters.real_ghosts import GhostCluster
+from tests.support.fakes.round_trips import tree, write
 from tests.support.helpers import copy_program, until
-from tests.support.nodes import Cluster, Member
-from tests.support.real_ghosts import GhostCluster
-from tests.support.round_trips import tree, write
 
 GATE = 'until test -e "%s"; do sleep 0.05; done'
 

@@ -3,11 +3,11 @@
 import shutil
 
 from records.ways import Way
-from tests.support.every_way import in_ways
+from tests.support.clusters.every_way import in_ways
+from tests.support.clusters.nodes import await_component
+from tests.support.fakes.round_trips import tree, write
 from tests.support.helpers import until
-from tests.support.nodes import await_component
-from tests.support.releases import checkout
-from tests.support.round_trips import tree, write
+from tests.support.versions.releases import checkout
 
 
 @in_ways(Way.FULL)

@@ -6,7 +6,7 @@ Without a full view, another machine gets such a task only for a path that it ha
 import pytest
 
 from records.ways import Way
-from tests.support.every_way import in_ways
+from tests.support.clusters.every_way import in_ways
 
 pytestmark = pytest.mark.slow
 SETUP = """

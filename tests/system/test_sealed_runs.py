@@ -13,7 +13,7 @@ from contextlib import ExitStack, contextmanager
 
 from records.ways import Way
 from roles.gauges import LOOK_S
-from tests.support.every_way import in_ways
+from tests.support.clusters.every_way import in_ways
 from tests.support.helpers import until
 
 pytestmark = in_ways(Way.FULL)

@@ -9,7 +9,7 @@ from collections import Counter
 import pytest
 
 from records.ways import Way
-from tests.support.every_way import in_ways
+from tests.support.clusters.every_way import in_ways
 from tests.support.helpers import copy_program
 from tests.system.test_short_tasks import COUNT, NUMBERS, ODD, run_map
 

@@ -9,8 +9,8 @@ import os
 import pytest
 
 from records.ways import Way
-from tests.support.distant_worker import distant_cluster
-from tests.support.every_way import in_ways
+from tests.support.clusters.distant_worker import distant_cluster
+from tests.support.clusters.every_way import in_ways
 from tests.support.helpers import until
 
 pytestmark = pytest.mark.slow

@@ -6,9 +6,9 @@ import signal
 import pytest
 
 from records.ways import Way
-from tests.support.every_way import in_ways
+from tests.support.clusters.every_way import in_ways
+from tests.support.clusters.real_ghosts import GhostCluster
 from tests.support.helpers import copy_program, until
-from tests.support.real_ghosts import GhostCluster
 
 pytestmark = pytest.mark.slow
 SLOW_READING = """
@@ -36,7 +36,7 @@ Machine.begin = _begin_with_signal
 def program_of_users(tmp_path_factory):
     program = copy_program(tmp_path_factory.mktemp("slow") / "program")
     additions = {
-        "node/view/file_source.py": SLOW_READING,
+        "node/view/caller/file_source.py": SLOW_READING,
         "roles/machine.py": LONG_TURN,
     }
     for name, code in additions.items():

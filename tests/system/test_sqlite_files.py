@@ -10,7 +10,7 @@ from contextlib import closing
 import pytest
 
 from node.contents import sqlite_files
-from tests.support.round_trips import RoundTrips
+from tests.support.fakes.round_trips import RoundTrips
 from tests.support.tiers import slow_except
 
 SQL = """

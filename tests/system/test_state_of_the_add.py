@@ -5,7 +5,7 @@ import os
 import pytest
 
 from records.ways import Way
-from tests.support.every_way import VIEWS, in_ways
+from tests.support.clusters.every_way import VIEWS, in_ways
 
 pytestmark = pytest.mark.slow
 

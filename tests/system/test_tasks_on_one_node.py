@@ -8,9 +8,9 @@ import time
 
 import pytest
 
+from tests.support.clusters.nodes import Member, await_text
 from tests.support.figures import took
 from tests.support.helpers import is_alive, until
-from tests.support.nodes import Member, await_text
 
 ANSWER_S = 2.0  # for a call, on a busy machine
 GATE = "until [ -e go ]; do sleep 0.02; done"

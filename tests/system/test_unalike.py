@@ -17,12 +17,12 @@ from itertools import count
 import pytest
 
 from tests.support import requires
-from tests.support.distant_worker import unshare_command
+from tests.support.clusters.distant_worker import unshare_command
+from tests.support.clusters.nodes import Cluster, Member
 from tests.support.helpers import until
-from tests.support.nodes import Cluster, Member
-from tests.support.releases import V1_2, checkout
+from tests.support.samples.unalike_cases import CASES, check_case
 from tests.support.tiers import slow_except
-from tests.support.unalike_cases import CASES, check_case
+from tests.support.versions.releases import V1_2, checkout
 
 pytestmark = pytest.mark.medium
 PATH = os.path.dirname(os.path.realpath(sys.executable)) + ":/usr/bin:/bin"

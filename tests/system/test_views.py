@@ -6,9 +6,9 @@ import signal
 import pytest
 
 from records.ways import Way
-from tests.support.every_way import VIEWS, in_ways
+from tests.support.clusters.every_way import VIEWS, in_ways
+from tests.support.faults.lan_faults import send
 from tests.support.helpers import children_of, until
-from tests.support.lan_faults import send
 
 pytestmark = pytest.mark.slow
 with_outside_paths = in_ways(Way.FULL, Way.LOCAL)

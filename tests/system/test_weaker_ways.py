@@ -3,9 +3,9 @@
 import pytest
 
 from records.ways import Way
-from tests.support import git_cases
-from tests.support.every_way import in_ways
-from tests.support.nodes import Member
+from tests.support.clusters.every_way import in_ways
+from tests.support.clusters.nodes import Member
+from tests.support.samples import git_cases
 
 pytestmark = pytest.mark.slow
 PHOTOS = "touch {1..5100}.jpg; echo 'ls | grep -c jpg' >count.sh"

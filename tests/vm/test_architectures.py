@@ -4,9 +4,15 @@ import shlex
 
 import pytest
 
+from tests.support.clusters.large_data import MAKE_OVER_4_GIB
 from tests.support.helpers import until
-from tests.support.large_data import MAKE_OVER_4_GIB
-from tests.support.old_computer import PHOTOS, Debian, User, old_computer, two_emulated
+from tests.support.machines.old_computer import (
+    PHOTOS,
+    Debian,
+    User,
+    old_computer,
+    two_emulated,
+)
 
 ARM = Debian("bookworm", "arm64")
 TOOLS = "imagemagick", "gcc", "libc6-dev"

@@ -6,7 +6,13 @@ import shlex
 import pytest
 
 from tests.support.helpers import until
-from tests.support.old_computer import ADDRESS, PHOTOS, Debian, User, old_computer
+from tests.support.machines.old_computer import (
+    ADDRESS,
+    PHOTOS,
+    Debian,
+    User,
+    old_computer,
+)
 
 AVX = 'int main() { __asm__("vzeroupper"); __builtin_puts("ran"); }'
 PLAIN = 'int main() { __builtin_puts("ran"); }'

@@ -5,8 +5,8 @@ import shlex
 import pytest
 
 from tests.support.helpers import until
-from tests.support.old_computer import BOOT_S, PHOTOS, User
-from tests.support.stick_pcs import BIOS, SECURE_BOOT, UEFI, UEFI_32, classroom
+from tests.support.machines.old_computer import BOOT_S, PHOTOS, User
+from tests.support.machines.stick_pcs import BIOS, SECURE_BOOT, UEFI, UEFI_32, classroom
 
 DISK_DRIVERS = "libata scsi_mod sd_mod nvme usb-storage uas mmc_block virtio_blk floppy"
 FIRMWARE = "rtl_nic/rtl8168d-1.fw tigon/tg3.bin e100/d101m_ucode.bin bnx2/*"

@@ -8,6 +8,6 @@ A wrong guess only costs time. Pages are filed under their file's version, and n
 has a listing: a view learns which version is current from the caller, as without packs.
 
 the caller   sampling, guessing, footprint, library, pack_service
-the worker   priming; in its view's server, pack_file
-both         usages; node/contents/shelf.py bounds what is stored
+the worker   node/view/worker/pack_fetch.py; in its view's server, pack_file
+both         usages; node/contents/cached_packs.py bounds what is stored
 """

@@ -17,13 +17,14 @@ from functools import lru_cache, partial
 from typing import Callable, Iterable, Iterator, Mapping, Sequence
 from weakref import WeakValueDictionary
 
+from node.contents.cached_packs import PACK, CachedPacks
 from node.contents.content_store import ContentStore
-from node.contents.shelf import PACK, Shelf
 from node.software import profile
-from node.view import entries, indexing, places
+from node.view import entries, places
+from node.view.caller import indexing
+from node.view.caller.file_source import FileSource
 from node.view.directory_index import Scope
 from node.view.entries import Denied, FileRow
-from node.view.file_source import FileSource
 from node.view.packs.footprint import (
     CHUNK_PAGES,
     PAGE_BYTES,
@@ -61,7 +62,7 @@ class PackLibrary:
 
     def __init__(self, state: str, contents: ContentStore) -> None:
         self._folder, self._contents = f"{state}/views/footprints", contents
-        self._shelf = Shelf(state, contents)
+        self._cached_packs = CachedPacks(state, contents)
         # One for each usage in use, so that a hanging disk stops no other.
         self._locks: WeakValueDictionary[str, threading.Lock] = WeakValueDictionary()
         self._locking = threading.Lock()
@@ -129,12 +130,12 @@ class PackLibrary:
                 lacking = _affordable(expected, judge)
                 kept = self._useful(kept[:1], lacking, judge, False)
             if _is_worth_a_pack(lacking) and self._contents.has_spare_room():
-                recent = self._shelf.packs()[:PACKS_MAX]
+                recent = self._cached_packs.packs()[:PACKS_MAX]
                 for masks in _by_owner(lacking, source.scope):
                     pack = _pack_of(masks, judge, map(self._contents.path, recent))
                     kept.append(self._store(pack, masks, is_idle))
             self._remember(usage.key, known, kept)
-            self._shelf.note(PACK, kept)
+            self._cached_packs.note(PACK, kept)
             paths = {digest: self._contents.path(digest) for digest in kept}
             above = {each for path in folders for each in places.descent(path)}
             return PackPlan(

@@ -17,9 +17,9 @@ from weakref import WeakValueDictionary
 
 from node.futures import LoopFuture, spawn
 from node.loop import Loop
+from node.view.caller.file_source import FileSource
+from node.view.caller.job_queries import JobQueries
 from node.view.directory_index import Scope
-from node.view.file_source import FileSource
-from node.view.job_outlook import JobOutlook
 from node.view.packs.footprint import Footprint, parse_footprint
 from node.view.packs.library import USAGES_MAX, PackLibrary, PackPlan
 from node.view.packs.sampling import Sampler
@@ -54,8 +54,8 @@ class HomeRun(NamedTuple):
 class PackService:
     """One node's packs."""
 
-    def __init__(self, loop: Loop, library: PackLibrary, outlook: JobOutlook) -> None:
-        self._loop, self._library, self._outlook = loop, library, outlook
+    def __init__(self, loop: Loop, library: PackLibrary, queries: JobQueries) -> None:
+        self._loop, self._library, self._queries = loop, library, queries
         self._plans: dict[tuple[str, FileSource, str], LoopFuture[PackPlan]] = {}
         self._latest: tuple[object, float, LoopFuture[PackPlan]] | None = None
         self._recipients: dict[str, str] = {}  # the latest of each pack
@@ -115,7 +115,7 @@ class PackService:
         spawn(self._update())
 
     async def _update(self) -> None:
-        is_idle = self._outlook.is_idle
+        is_idle = self._queries.is_idle
         while self._outdated and is_idle():
             _, (usage, source) = self._outdated.popitem()
             try:
@@ -135,7 +135,7 @@ class PackService:
         if job not in self._announced:
             packs = [pack for pack in plan.tables if pack.size > SMALL_BYTES]
             self._announced = dict([*self._announced.items(), (job, packs)][-JOBS_MAX:])
-            self._outlook.announce_packs(self._announced)
+            self._queries.announce_packs(self._announced)
         return plan
 
     def _plan_series(self, usage: Usage, source: FileSource) -> LoopFuture[PackPlan]:
@@ -169,7 +169,7 @@ class PackService:
             await self._plan(run.usage, await run.source(), run.record.label)
         if samples < most and not known.is_exact:
             sampler = self._samplers[key] = Sampler(run.scope)
-        is_wanted = self._outlook.has_strangers(run.record)
+        is_wanted = self._queries.has_strangers(run.record)
         is_over = False
         while not is_over and (sampler or self._backlog(run)):
             age_s, session = loop.clock() - began, run.session()
@@ -189,4 +189,4 @@ class PackService:
     def _backlog(self, run: HomeRun) -> float:
         label = run.record.label
         is_open = label and label not in self._announced
-        return self._outlook.backlog(run.record) if is_open else 0.0
+        return self._queries.backlog(run.record) if is_open else 0.0

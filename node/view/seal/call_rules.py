@@ -9,7 +9,7 @@ import socket
 import struct
 from typing import Callable, Sequence
 
-from node.view.renaming import AT_FDCWD, O_PATH, PATH_BYTES
+from node.kernel.rename_filter import AT_FDCWD, O_PATH, PATH_BYTES
 from node.view.seal.path_rules import SYSTEM, Breach, PathRules, Target, is_own_process
 
 F_SETOWN_EX, AT_SYMLINK_FOLLOW = 15, 0x400

@@ -16,7 +16,17 @@ import threading
 from contextlib import suppress
 from typing import Callable, Iterator
 
-from node.view.entering import MS_RDONLY, call, overlay
+from node.kernel.call_filter import CallFilter
+from node.kernel.namespaces import MS_RDONLY, call, overlay
+from node.kernel.rename_filter import (
+    ANSWER,
+    IS_VALID,
+    O_PATH,
+    SEND,
+    Renamer,
+    listen,
+    remove,
+)
 from node.view.places import (
     NAME_CACHE,
     SCRATCH,
@@ -25,8 +35,6 @@ from node.view.places import (
     is_within,
     is_within_any,
 )
-from node.view.renaming import ANSWER, IS_VALID, O_PATH, SEND, Renamer, listen, remove
-from node.view.seal.call_filter import CallFilter
 from node.view.seal.call_rules import HeldCall
 from node.view.seal.path_rules import Breach, PathRules, SealPlan
 

@@ -2,9 +2,9 @@
 
 A call is sent the paths in `send`, the paths that its strings name, and, if its code
 looks as if it used files, the small files of the directory tree. Together they are a
-`View`. That is only a prefetch: the task gets any other file as a command would.
-It passes the filter of privacy.py, for which `send` counts as --send. A string in the
-code releases the private file that it names, but no credential.
+`WorkspaceFiles`. That is only a prefetch: the task gets any other file as a command
+would. It passes the filter of privacy.py, for which `send` counts as --send. A string
+in the code releases the private file that it names, but no credential.
 
 A running worker is sent what a later call's view has more (pool/worker_record.py).
 """
@@ -52,7 +52,7 @@ USES_FILES = re.compile(
 )
 
 
-class Manner(str, Enum):
+class Workaround(str, Enum):
     """A departure from the usual way of running a call, by what it avoids.
 
     All values but the first are blames of the node's cluster/scheduling/verdicts.py.
@@ -66,8 +66,8 @@ class Manner(str, Enum):
     NODES_PROGRAMS = "the caller's programs"
 
 
-Manners = FrozenSet[Manner]
-FOR_FILES = frozenset([Manner.PLAIN_AT_HOME, Manner.IN_PLACE])
+Manners = FrozenSet[Workaround]
+FOR_FILES = frozenset([Workaround.PLAIN_AT_HOME, Workaround.IN_PLACE])
 
 
 class FileAtSubmit(NamedTuple):
@@ -113,7 +113,7 @@ def _mapped_inodes() -> set[int]:
     return set()
 
 
-class View:
+class WorkspaceFiles:
     """The files and directories of a workspace, by their paths in it."""
 
     def __init__(
@@ -136,7 +136,7 @@ class View:
         self._rules: IgnoreRules | None = None
         self._compared: tuple[dict[str, str], set[str]] = (self._versions, set())
 
-    def equals(self, other: View) -> bool:
+    def equals(self, other: WorkspaceFiles) -> bool:
         """Return whether another view would make the same workspace."""
         return self._essence() == other._essence()
 
@@ -160,7 +160,7 @@ class View:
         is_ignored = self._rules and self._rules.matches(place, os.path.isdir(path))
         return bool(is_ignored) and place not in self.withheld
 
-    def differences(self, other: View) -> set[str]:
+    def differences(self, other: WorkspaceFiles) -> set[str]:
         """Return the paths that are not the same in both views."""
         if self._compared[0] is not other._versions:
             changed = self._versions.items() ^ other._versions.items()
@@ -203,10 +203,12 @@ def _cover(folder: str, inside: str, linked: list[str]) -> Iterator[str]:
             yield place
 
 
-class Interest:
+class LikelyFiles:
     """The files that some calls were given, and which they are likely to use."""
 
-    def __init__(self, view: View, uses_files: bool, lists_files: bool) -> None:
+    def __init__(
+        self, view: WorkspaceFiles, uses_files: bool, lists_files: bool
+    ) -> None:
         self.view, self.uses_files, self.lists_files = view, uses_files, lists_files
         self.named: list[str] = []  # the paths in the workspace that they name
         self.outside: list[str] = []  # the paths beyond the directory that they name
@@ -218,7 +220,7 @@ class Interest:
         listing = sorted(self.view.digests) if self.lists_files else []
         return digest_of(self.view.sent_digest, *listing)
 
-    def accepts(self, other: View) -> bool:
+    def accepts(self, other: WorkspaceFiles) -> bool:
         """Return whether these calls may run in the workspace of another view."""
         if (other.home, other.sent_digest) != (self.view.home, self.view.sent_digest):
             return False
@@ -243,7 +245,9 @@ class FileReader:
         self._contents: dict[str, FileAtSubmit] = {}
         self._mapped_inodes = lru_cache(maxsize=1)(_mapped_inodes)  # for one view
         self._trees: dict[str, tuple[list[str], float]] = {}  # with when it expires
-        self._latest: dict[bool, tuple[object, View]] = {}  # by whether it has a tree
+        self._latest: dict[
+            bool, tuple[object, WorkspaceFiles]
+        ] = {}  # by whether it has a tree
 
     def read(
         self,
@@ -252,7 +256,7 @@ class FileReader:
         strings: set[str],
         roots: Sequence[Root],
         is_burst: bool,
-    ) -> Interest:
+    ) -> LikelyFiles:
         """Choose and read the files for code that mentions these names and strings."""
         is_likely = any(map(USES_FILES.fullmatch, names))
         matches = (
@@ -294,7 +298,7 @@ class FileReader:
                 view = latest[1]
             self._latest[uses_files] = asked, view
         lists_files = uses_files and not names.isdisjoint(LISTS_FILES)
-        interest = Interest(view, uses_files, lists_files)
+        interest = LikelyFiles(view, uses_files, lists_files)
         interest.named = list(named)
         interest.outside = sorted(set(outside.values()))
         interest.roots = [root.path for root in roots]
@@ -336,7 +340,7 @@ class FileReader:
             if not is_burst or len(file.data or b"") <= CHEAP_BYTES:
                 del self._contents[file.path]
 
-    def _read_view(self, sent: list[str], others: list[str]) -> View:
+    def _read_view(self, sent: list[str], others: list[str]) -> WorkspaceFiles:
         files: dict[str, FileAtSubmit] = {}
         directories: set[str] = set()
         required, room = set(sent), HELD_BYTES
@@ -360,7 +364,7 @@ class FileReader:
                     raise
         if files:
             self._contents = {file.path: file for file in files.values()}
-        return View(files, directories, {places[path] for path in sent})
+        return WorkspaceFiles(files, directories, {places[path] for path in sent})
 
     def _content(self, path: str, status: os.stat_result, room: int) -> FileAtSubmit:
         signature, known = _signature(status), self._contents.get(path)
@@ -415,9 +419,9 @@ def _manners(words: set[str], outside: Iterable[str]) -> Manners:
     """
     manners = set()
     if _may_name_directory(words):
-        manners.add(Manner.PLAIN_AT_HOME)
+        manners.add(Workaround.PLAIN_AT_HOME)
     if any(text.startswith("../") for text in outside):
-        manners.add(Manner.IN_PLACE)
+        manners.add(Workaround.IN_PLACE)
     return frozenset(manners)
 
 

@@ -4,7 +4,7 @@
     FOLDER/loaded.json    LoadedPrograms
     FOLDER/files/         the prefetch as it was at submit, and the pool's own files
 
-commands/inputs/staged_inputs.py reads it. A script may have the package of an earlier
+commands/pool/staged_inputs.py reads it. A script may have the package of an earlier
 release than its node, so a new field needs a default.
 """
 

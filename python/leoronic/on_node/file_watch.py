@@ -47,9 +47,9 @@ class FileWatch:
         if not self._here.origin.is_observed:
             return "a call ran a set-id program or a debugger"
         try:
-            from . import monitor
+            from . import path_monitor
 
-            monitor.start(LookLog(self._here, plan, self._log).on_act, self._log)
+            path_monitor.start(LookLog(self._here, plan, self._log).on_act, self._log)
         except (AttributeError, ImportError, OSError) as problem:
             return str(problem)
         own_reading.hide(self._here.is_irrelevant)

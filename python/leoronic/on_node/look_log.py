@@ -150,10 +150,10 @@ class LookLog:
                 self._note_context(act, path)
 
     def _note_split(self, path: str) -> None:
-        twin = self._here.twin_of(path)
-        folder, name = os.path.split(twin)
+        local_copy = self._here.local_copy_of(path)
+        folder, name = os.path.split(local_copy)
         if name in self._before.get(folder, ()):
-            before, now = self._before[folder][name], status_at(twin)
+            before, now = self._before[folder][name], status_at(local_copy)
             if states.state_of(before) != states.state_of(now):
                 self._remark(Use.SPLIT, name, Whose.SCRIPT)
 

@@ -29,7 +29,7 @@ from ..messages import (
     Whose,
     identity_of,
 )
-from ..pickling.process_state import Ambience, adopt_variables
+from ..pickling.process_state import ProcessState, adopt_variables
 from ..source import PYTHON
 from .file_watch import FileWatch
 from .importer import Importer
@@ -70,7 +70,7 @@ class Runner:
         self.stdout = DescriptorCapture(1, here.scratch)
         self.stderr = DescriptorCapture(2, here.scratch)
         faulthandler.enable(self.stderr.original)
-        self._ambience = Ambience(plan.setup)
+        self._process_state = ProcessState(plan.setup)
         here.arrange_imports(plan.setup.path)
         self.watch = FileWatch(here, plan, open_scratch(here.scratch))
         self._has_reported = False
@@ -119,11 +119,11 @@ class Runner:
         self._importer.update(
             {n: self._placed(s) for n, s in definitions.sources.items()}
         )
-        self._ambience.defer_settings()
+        self._process_state.defer_settings()
         try:
             if definitions.bindings:
                 self._load(definitions)
-            self._ambience.apply_settings()
+            self._process_state.apply_settings()
         except (Exception, SystemExit) as problem:
             raise UnfitError(str(problem) or repr(problem)) from problem
         for module, name in definitions.absent:
@@ -209,7 +209,7 @@ class Runner:
         try:
             function, args, kwargs = cast("Call", restore.loads(request.data))
             is_loaded = True
-            self._ambience.apply_settings()
+            self._process_state.apply_settings()
             data, stack = self._dump(function(*args, **kwargs)), ""
         except BaseException as problem:  # Even SystemExit belongs to the caller.
             if isinstance(problem, (ImportError, SyntaxError)) and not is_loaded:

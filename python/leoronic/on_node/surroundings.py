@@ -12,7 +12,7 @@ from ..inputs.handover import WAY_VARIABLE
 from ..inputs.states import lies_in, status_at
 from ..messages import OUTSIDE, ScriptSite, Sight, Whose, identity_of
 
-CALLERS_ROOT = "/.leoronic/caller"  # in a full view; see node/view/mount_plan.py
+CALLERS_ROOT = "/.leoronic/caller"  # in a full view; see node/view/server/mount_plan.py
 # The kernel's files, caches and the system's libraries.
 IRRELEVANT = (
     r"/(?:proc|sys|dev(?!/shm/(?!sem\.))|run(?!/media)|var/(?:cache|run))(?:/|$)"
@@ -85,7 +85,7 @@ class Surroundings:
             return os.path.exists("/proc/self/root" + path)  # unseen by the monitor
         return lies_in(path, *self.origin.present)
 
-    def twin_of(self, path: str) -> str:
+    def local_copy_of(self, path: str) -> str:
         """Return a file's copy or a copy's original, if calls can reach both."""
         pair = self.top, self.origin.directory
         for start, other in (

@@ -3,8 +3,9 @@
     sh .leoronic-pool/start FUNCTION ID[:CALLS]
 
 The folder holds this package and a Plan. If the plan lists calls for ID, they are run
-in order and standard output carries their Reports, which the queue stores. Otherwise
-the task is a warm worker. FUNCTION and CALLS are for those who read the queue.
+in order and standard output carries their HoldingReports, which the queue stores.
+Otherwise the task is a warm worker. FUNCTION and CALLS are for those who read the
+queue.
 """
 
 from __future__ import annotations

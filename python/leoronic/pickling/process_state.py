@@ -1,7 +1,7 @@
 """Gives a worker the state of the process that a forked child of the script would have.
 
-The first part runs in the script, at a pool's first call, and `Ambience` on a node. The
-settings of libraries are in settings.py, and logging is in logs.py.
+The first part runs in the script, at a pool's first call, and `ProcessState` on a node.
+The settings of libraries are in settings.py, and logging is in logs.py.
 """
 
 from __future__ import annotations
@@ -151,7 +151,7 @@ class AfterImport:
         self._then()
 
 
-class Ambience:
+class ProcessState:
     """Imitates the script in this process."""
 
     def __init__(self, setup: Setup) -> None:

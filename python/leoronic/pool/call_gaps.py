@@ -8,7 +8,7 @@ import time
 from contextlib import suppress
 from typing import NamedTuple
 
-from ..inputs.call_files import View
+from ..inputs.call_files import WorkspaceFiles
 from ..inputs.states import ABSENT, DIRECTORY, SPECIAL, is_listed, lies_in, status_at
 from ..messages import Look, Report, Result, Seen, Sight, Use, Whose
 from .file_checks import is_older, state_here
@@ -29,7 +29,7 @@ class Gap(NamedTuple):
     is_certain: bool = False  # The result is wrong without it.
 
 
-def gap_in(look: Look, view: View, seen: Seen, report: Report) -> Gap | None:
+def gap_in(look: Look, view: WorkspaceFiles, seen: Seen, report: Report) -> Gap | None:
     """Return what one look of a report shows."""
     if look.use is Use.HINDERED:
         return Gap("RIGHTS", f"starts {look.state}")
@@ -62,7 +62,7 @@ def gap_in_failure(result: Result, sight: Sight) -> Gap | None:
     return None
 
 
-def unseen(look: Look, view: View) -> str:
+def unseen(look: Look, view: WorkspaceFiles) -> str:
     """Return which path of this machine a node has lacked, to follow "it"; or ''."""
     if look.whose is Whose.SCRIPT:
         return ""
@@ -87,7 +87,7 @@ def unseen(look: Look, view: View) -> str:
     return next((f"does not see {each}" for each in old), "")
 
 
-def is_missed(look: Look, view: View) -> bool:
+def is_missed(look: Look, view: WorkspaceFiles) -> bool:
     """Return whether a path that calls poll for has come or gone only here."""
     if bool(look.state) == bool(state_here(look, view)):
         return False
@@ -104,7 +104,7 @@ def stays_behind(look: Look) -> bool:
     return status is None or (look.state != DIRECTORY and status.st_ino != look.inode)
 
 
-def differs(look: Look, view: View) -> bool:
+def differs(look: Look, view: WorkspaceFiles) -> bool:
     """Return whether a call has read the node's own version of something here."""
     status = status_at(look.path)
     if status is None or status.st_ino == look.inode or not look.state:

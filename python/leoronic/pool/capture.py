@@ -48,7 +48,7 @@ class PickledPart(NamedTuple):
     uses: Uses
 
 
-class Taken(NamedTuple):
+class CapturedState(NamedTuple):
     """A snapshot and its exported form."""
 
     snapshot: Reachable
@@ -73,7 +73,7 @@ class Capturer:
         self._lock = threading.RLock()
         self._files = FileReader(withholds=sends_files)
         self._provided: set[tuple[str, str]] = set()
-        self._snapshots: dict[object, Taken] = {}
+        self._snapshots: dict[object, CapturedState] = {}
         self._roots: tuple[Root, ...] = ()
         self._roots_for: object = None
         self._variables: frozenset[str] = frozenset()  # Arguments may name these.
@@ -154,7 +154,7 @@ class Capturer:
         head = self._pack(function)
         strings = {*_words_of(command), *self._setup_uses[1], *head.uses.strings}
         parts: dict[int, tuple[object, PickledPart]] = {}
-        taken: dict[object, Taken] = {}
+        taken: dict[object, CapturedState] = {}
         packed = []
         for args, kwargs in calls:
             if not is_stable:
@@ -271,7 +271,7 @@ class Capturer:
 
     # --- globals ----------------------------------------------------------------------
 
-    def _snapshot(self, uses: Uses, is_burst: bool) -> Taken:
+    def _snapshot(self, uses: Uses, is_burst: bool) -> CapturedState:
         """Return the current snapshot, which is often the previous one."""
         key, began = _starting_points(uses, self._variables), time.monotonic()
         old = self._snapshots.pop(key, None)
@@ -287,9 +287,11 @@ class Capturer:
             pause = RETAKE_FACTOR * (time.monotonic() - began)
             expires = began + pause if snapshot.size > CHEAP_SNAPSHOT_BYTES else 0.0
             if old is not None and old.snapshot.version == snapshot.version:
-                taken = Taken(snapshot, old.blobs, old.needs, expires)
+                taken = CapturedState(snapshot, old.blobs, old.needs, expires)
             else:
-                taken = Taken(snapshot, export(snapshot), snapshot.needs(), expires)
+                taken = CapturedState(
+                    snapshot, export(snapshot), snapshot.needs(), expires
+                )
         self._snapshots[key] = taken
         if len(self._snapshots) > SNAPSHOTS_MAX:
             del self._snapshots[next(iter(self._snapshots))]

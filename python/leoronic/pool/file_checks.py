@@ -14,7 +14,7 @@ from contextlib import suppress
 from typing import Collection, Iterable, Mapping, Sequence
 
 from ..inputs import states
-from ..inputs.call_files import View
+from ..inputs.call_files import WorkspaceFiles
 from ..inputs.states import ABSENT, status_at
 from ..messages import Look, Use, Whose
 
@@ -58,7 +58,7 @@ def _changed_ns(path: str) -> int:
     return 0
 
 
-def state_here(look: Look, view: View) -> str:
+def state_here(look: Look, view: WorkspaceFiles) -> str:
     """Return the state that a new task should find."""
     path = os.path.join(view.home, look.path)
     is_copy = look.whose is Whose.COPY and look.path[:1] != "/"
@@ -72,7 +72,7 @@ def state_here(look: Look, view: View) -> str:
     return ABSENT if is_copy and state and view.hides(look.path) else state
 
 
-def is_current(look: Look, view: View, is_read: bool) -> bool:
+def is_current(look: Look, view: WorkspaceFiles, is_read: bool) -> bool:
     """Return whether a call with these files would find the same.
 
     A file that was sent and `is_read` goes by its contents, whatever its time is.
@@ -101,14 +101,14 @@ def is_older(path: str, look: Look) -> bool:
     return 0 < min(times) <= look.since_ns
 
 
-def is_incidental(path: str, view: View) -> bool:
+def is_incidental(path: str, view: WorkspaceFiles) -> bool:
     """Return whether a path is probably a temporary file, a cache or a setting."""
     if path[0] != "/" or states.lies_in(path, view.home):
         return path.endswith(states.LOGS)
     return states.lies_in(path, "/tmp", "/var/tmp", "/dev/shm") or "/." in path
 
 
-class Basis:
+class WorkerLooks:
     """The looks of a warm worker, in order. A result rests on those before it."""
 
     def __init__(self) -> None:
@@ -120,7 +120,11 @@ class Basis:
         # The looks at what does not follow the script's machine, by use and path.
         self._copies: dict[tuple[Use, str], Look] = {}
         self._read: set[str] = set()
-        self._checked: tuple[View | None, float, bool] = (None, -math.inf, True)
+        self._checked: tuple[WorkspaceFiles | None, float, bool] = (
+            None,
+            -math.inf,
+            True,
+        )
         # By path, since it was added: when the script had the same, and which version.
         self._synced: dict[str, tuple[int, str]] = {}
         self._delivered: dict[str, tuple[float, str]] = {}  # when, and in which state
@@ -181,18 +185,22 @@ class Basis:
             key: look for key, look in self._copies.items() if look.path not in gone
         }
 
-    def first_outdated(self, looks: Iterable[Look], view: View) -> Look | None:
+    def first_outdated(
+        self, looks: Iterable[Look], view: WorkspaceFiles
+    ) -> Look | None:
         """Return a look that has found an outdated copy."""
         return next((look for look in looks if self._is_outdated(look, view)), None)
 
-    def _is_outdated(self, look: Look, view: View) -> bool:
+    def _is_outdated(self, look: Look, view: WorkspaceFiles) -> bool:
         if look.whose not in COPIES:
             return os.path.exists(look.path) and not is_older(look.path, look)
         if look.use is Use.CHANGE and not state_here(look, view):
             return False  # The script has taken the previous one away.
         return not is_current(look, view, look.path in self._read)
 
-    def suits(self, view: View, submitted_at: float, updated: Collection[str]) -> bool:
+    def suits(
+        self, view: WorkspaceFiles, submitted_at: float, updated: Collection[str]
+    ) -> bool:
         """Return whether all that the worker has used will be current for a call."""
         began = time.monotonic()
         if self._copies and (
@@ -211,7 +219,7 @@ def is_effect(look: Look) -> bool:
     return look.use is Use.CONNECT or (is_real and states.is_file(look.state))
 
 
-def is_overtaken(look: Look, view: View) -> bool:
+def is_overtaken(look: Look, view: WorkspaceFiles) -> bool:
     """Return whether what a change has built on is no longer what the script has."""
     if not look.state:
         return bool(state_here(look, view))

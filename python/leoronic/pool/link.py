@@ -14,14 +14,14 @@ from typing import AsyncIterator, Callable, Coroutine, Mapping, NamedTuple, Sequ
 from .. import control
 from ..calls import Captured
 from ..control import Part
-from ..inputs.call_files import Manner
+from ..inputs.call_files import Workaround
 from ..inputs.handover import FILES, LoadedPrograms
 from ..messages import LARGE_BYTES, PROGRAM, Plan, Request, Setup
 from ..pickling.uses import Blob
 from . import task_folder
 from .pool_options import PER_CALL, PoolOptions
 from .status import PoolStatus, TaskStatus
-from .task_folder import Errand
+from .task_folder import TaskRequest
 
 LINE_BYTES_MAX = 1 << 28  # the first status lists every task of a named pool
 
@@ -239,29 +239,34 @@ class NodeLink:
 
     def plan(
         self,
-        errand: Errand,
+        task_request: TaskRequest,
         blobs: Mapping[str, Blob],
         calls: dict[str, list[Request]],
         script_node: str = "",
     ) -> Plan:
         """Return the plan of some tasks."""
-        view = errand.files.view
-        origin = task_folder.origin_of(view.home, errand.files.outside, errand.manners)
+        view = task_request.files.view
+        origin = task_folder.origin_of(
+            view.home, task_request.files.outside, task_request.manners
+        )
         if not self.options.may_run_in_place:
             origin = origin._replace(is_in_place=False)
         sent = {place: file.version for place, file in view.files.items()}
         return Plan(self.setup, origin, sent, small_blobs(blobs), calls, script_node)
 
-    def _run_options(self, errand: Errand) -> list[str]:
+    def _run_options(self, task_request: TaskRequest) -> list[str]:
         options = self.options
-        words = options.words(without=PER_CALL if errand.is_for_workers else ())
+        words = options.words(without=PER_CALL if task_request.is_for_workers else ())
         if "/" not in options.interpreter:
             words += ["--if", f"worker:has_command {options.interpreter or 'python3'}"]
-        for node in errand.excluded:
+        for node in task_request.excluded:
             words += ["--if", f"worker:is_not {node}"]
-        if Manner.AT_HOME in errand.manners and self.status.home:
+        if Workaround.AT_HOME in task_request.manners and self.status.home:
             words += ["--if", f"worker:is {self.status.home}"]
-        if options.asks_for_nodes_programs or Manner.NODES_PROGRAMS in errand.manners:
+        if (
+            options.asks_for_nodes_programs
+            or Workaround.NODES_PROGRAMS in task_request.manners
+        ):
             if self.status.has_views and options.given.keys().isdisjoint(
                 ["programs", "no-send"]
             ):
@@ -275,7 +280,7 @@ class NodeLink:
         values: Sequence[str],
         options: Sequence[str],
         program: Mapping[str, bytes],
-        errand: Errand | None,
+        task_request: TaskRequest | None,
     ) -> None:
         """Add one task for each value, which is ID or ID:CALLS.
 
@@ -284,22 +289,24 @@ class NodeLink:
         async with self._adding:
             with tempfile.TemporaryDirectory(prefix="leoronic-") as folder:
                 task_folder.write_program(os.path.join(folder, FILES), program)
-                words, cwd = self._stage(folder, errand)
+                words, cwd = self._stage(folder, task_request)
                 words += ["--name", job, *options, "--no-send"]
                 words += ["sh", PROGRAM + "/start", function, "{}", "--", *values]
                 await self.ask("pool_add", *words, cwd=cwd)
 
-    def _stage(self, folder: str, errand: Errand | None) -> tuple[list[str], str]:
+    def _stage(
+        self, folder: str, task_request: TaskRequest | None
+    ) -> tuple[list[str], str]:
         """Write the calls' files. Return options, and the directory to add from."""
         copies, root = os.path.join(folder, FILES), control.view_root()
-        if errand is None:
+        if task_request is None:
             return ["--home", "/", "--send", PROGRAM], copies
-        view, words = errand.files.view, self._run_options(errand)
+        view, words = task_request.files.view, self._run_options(task_request)
         paths = view.write(copies)
         view.check_unchanged()
         if "no-send" in self.options.given or not self.status.has_views:
             words += (word for path in paths for word in ("--send", path))
             return [*words, "--home", root + view.home], copies
-        task_folder.write_description(folder, errand, self.options, self.loaded)
+        task_folder.write_description(folder, task_request, self.options, self.loaded)
         self.loaded = LoadedPrograms()  # The node remembers it.
         return [*words, "--send", PROGRAM, "--staged", root + folder], view.home

@@ -15,7 +15,7 @@ from typing import Callable, Iterable, Sequence
 
 from .. import restore
 from ..calls import Future, NoFitNode, TaskDied, explain, show_notes
-from ..inputs.call_files import FOR_FILES, Manner, Manners
+from ..inputs.call_files import FOR_FILES, Manners, Workaround
 from ..messages import Result
 from .progress_bar import ProgressBar
 
@@ -103,13 +103,13 @@ class OpenCalls:
         needed = self._needed_by(call)
         # A worker that has had an initializer should also do for calls with files.
         wants_view = call.files.uses_files or self.has_initializer
-        return needed if wants_view else needed | {Manner.PLAIN_AT_HOME}
+        return needed if wants_view else needed | {Workaround.PLAIN_AT_HOME}
 
     def adopt(self, manners: Manners, calls: Sequence[Future]) -> None:
         """Run calls in other manners from now on, and those of their functions too."""
         for call in calls:
             call.manners |= manners
-            if Manner.NODES_PROGRAMS in manners:  # Its failure may be its own.
+            if Workaround.NODES_PROGRAMS in manners:  # Its failure may be its own.
                 call.needs += " and the node's programs"
             else:
                 self.note_success(call)

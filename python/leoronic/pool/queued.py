@@ -20,10 +20,10 @@ from .batches import CALLS_MAX, HINT_CHARS, BatchTask, hints_of, large_blobs
 from .file_checks import is_effect, lost_updates
 from .link import Ending, NodeLink
 from .open_calls import OpenCalls
-from .remedies import Rulings
+from .remedies import Remedies
 from .status import BORROWED, TaskStatus
-from .stored_results import Stored, stored_in
-from .task_folder import Errand, program_files
+from .stored_results import StoredResult, stored_in
+from .task_folder import TaskRequest, program_files
 
 TASK_S = 1.0  # short calls are put together until a task takes this long
 SETUP_FACTOR = 10  # ... or this many times as long as its imports
@@ -36,13 +36,13 @@ UNSTARTED = ("", "waiting")
 FINISHED = ("done", "failed", "deleted")
 
 
-class Queued:
+class QueuedCalls:
     """The tasks of one link."""
 
     def __init__(self, link: NodeLink, backlog: OpenCalls) -> None:
         self.adding = 0  # requests in progress
         self._link, self._backlog = link, backlog
-        self._rulings = Rulings(link.options, link.status, backlog)
+        self._remedies = Remedies(link.options, link.status, backlog)
         self._is_named = bool(link.options.name)
         self._job = link.options.name or link.transient_name
         self._options_hash = digest_of(*link.options.words())[:5]
@@ -51,10 +51,12 @@ class Queued:
         self._tasks_with: dict[str, list[str]] = {}  # by hint, oldest first
         self._used_ids: set[str] = set()
         self._has_outdated = False  # tasks whose results this version cannot use
-        self._stored: dict[str, Stored] = {}  # for calls that may yet be submitted
+        self._stored: dict[
+            str, StoredResult
+        ] = {}  # for calls that may yet be submitted
         self._to_follow: list[str] = []
         self._creators: dict[str, str] = {}  # the tasks that have made files, by path
-        self._lanes: list[str] = []  # for max_workers: the latest task of each
+        self._by_job: list[str] = []  # for max_workers: the latest task of each
         self._calls_max = min(CALLS_MAX, link.options.calls_per_process)  # of a task
         self._peak = 0  # the most calls pending since there were none
         link.on_new_task = self._on_new_task
@@ -295,8 +297,8 @@ class Queued:
             groups[name] = group
         limit = self._link.options.max_workers
         if limit:
-            self._lanes.extend(groups)
-            previous = self._lanes.pop(0) if len(self._lanes) > limit else ""
+            self._by_job.extend(groups)
+            previous = self._by_job.pop(0) if len(self._by_job) > limit else ""
             after = [*after, previous] if previous in self._tasks else after
         self.send(groups, after, is_overflow)
 
@@ -321,8 +323,8 @@ class Queued:
         requests = {n: [call.request for call in group] for n, group in groups.items()}
         excluded = list(self._backlog.unfit.get(calls[0].needs, ()))
         manners = self._backlog.manners_of(calls[0])
-        errand = Errand(calls[0].files, manners, calls[0].needs, excluded)
-        plan = link.plan(errand, blobs, requests)
+        task_request = TaskRequest(calls[0].files, manners, calls[0].needs, excluded)
+        plan = link.plan(task_request, blobs, requests)
         large = [blob for digest, blob in blobs.items() if digest not in plan.blobs]
         values = [
             f"{name}:{hints_of([call.id for call in group])}"
@@ -332,7 +334,9 @@ class Queued:
         ]
         program = program_files(link.options, plan, large)
         try:
-            await link.add(self._job, calls[0].name, values, more, program, errand)
+            await link.add(
+                self._job, calls[0].name, values, more, program, task_request
+            )
         except (OSError, ValueError) as problem:
             if isinstance(problem, ConnectionError):
                 raise
@@ -353,9 +357,9 @@ class Queued:
         looks = [look for each in reports if each.seen for look in each.seen.looks]
         calls, has_effects = list(task.calls.values()), any(map(is_effect, looks))
         if not task.had_finished:
-            self._rulings.on_void(task.id, calls, not has_effects)
+            self._remedies.on_void(task.id, calls, not has_effects)
         rejects, judged = (
-            self._rulings.rejects,
+            self._remedies.rejects,
             reports * (task.is_fresh and not ending.is_void),
         )
         why = next(filter(None, (rejects(r, calls, task.manners) for r in judged)), "")
@@ -438,7 +442,7 @@ class Queued:
                     self._stored[stored.result.id] = stored
             elif not task.is_fresh or stored.seen is None:
                 self._reuse(call, stored, task.had_finished)
-            elif not self._rulings.repeats_failure(
+            elif not self._remedies.repeats_failure(
                 call, stored.result, stored.seen, task.manners
             ):
                 self._answer(call, stored, is_stored=False)
@@ -446,14 +450,14 @@ class Queued:
             show_output(*batches.last_words(reports))
         return {result.id for result in results}
 
-    def _reuse(self, call: Future, stored: Stored, is_stored: bool) -> bool:
+    def _reuse(self, call: Future, stored: StoredResult, is_stored: bool) -> bool:
         if not stored.suits(call, self._link, self._backlog):
             return False
         if stored.seen is not None:
-            self._rulings.tell_of(stored.seen)
+            self._remedies.tell_of(stored.seen)
         return self._answer(call, stored, is_stored)
 
-    def _answer(self, call: Future, stored: Stored, is_stored: bool) -> bool:
+    def _answer(self, call: Future, stored: StoredResult, is_stored: bool) -> bool:
         if is_stored and stored.result.traceback:
             return False
         show_output(stored.stdout, stored.stderr)
@@ -478,7 +482,7 @@ class Queued:
                 successor.is_fresh, successor.manners = task.is_fresh, task.manners
                 self._to_follow.append(successor.id)
             successor.give(left)
-        self._rulings.on_unfit(left[0], unfit)
+        self._remedies.on_unfit(left[0], unfit)
         for other in list(self._tasks.values()):
             self._drop_if_unwanted(other)
         return [] if successor else left

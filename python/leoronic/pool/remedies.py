@@ -15,7 +15,7 @@ from typing import NamedTuple, Sequence
 
 from .. import control, modules
 from ..calls import Future
-from ..inputs.call_files import Manner, Manners
+from ..inputs.call_files import Manners, Workaround
 from ..inputs.package_versions import version_of
 from ..inputs.states import is_file, lies_in
 from ..messages import Look, Report, Result, Seen, Unfit, Use, Whose
@@ -33,14 +33,14 @@ NEEDS_FILES = (
 _ask = lru_cache(maxsize=64)(control.ask)
 
 
-class NodeRuling(NamedTuple):
-    """The node's CallRuling."""
+class NodeDecision(NamedTuple):
+    """The node's CallDecision."""
 
     blames: Sequence[str]
     is_failure: bool
 
 
-class Rulings:
+class Remedies:
     """Acts on what the processes of one link report."""
 
     def __init__(
@@ -75,26 +75,26 @@ class Rulings:
     ) -> str:
         """Have a gap judged; return why calls run again or have failed, or ''."""
         backlog, why = self._backlog, f"on {seen.node} it {gap.what}"
-        ruling = self._ruling(gap, calls[0], seen.node, seen.sight.is_at_home, had)
+        decision = self._decision(gap, calls[0], seen.node, seen.sight.is_at_home, had)
         if gap.lack == "ROOM":
-            if ruling.is_failure:
+            if decision.is_failure:
                 text = f"{os.strerror(errno.ENOSPC)} on {seen.node}"
                 backlog.fail(calls, OSError(errno.ENOSPC, text))
                 return why
             backlog.tell_of_repeat(calls, why)
         if (
-            self._status.name_of(seen.node) not in ruling.blames
-            and not ruling.is_failure
+            self._status.name_of(seen.node) not in decision.blames
+            and not decision.is_failure
         ):
-            manners = frozenset(map(Manner, ruling.blames))
+            manners = frozenset(map(Workaround, decision.blames))
             backlog.adopt(manners, calls)
-            if manners & {Manner.AT_HOME, Manner.NODES_PROGRAMS}:
-                where = " on this machine" * (Manner.AT_HOME in manners)
+            if manners & {Workaround.AT_HOME, Workaround.NODES_PROGRAMS}:
+                where = " on this machine" * (Workaround.AT_HOME in manners)
                 backlog.tell_of_repeat(calls, why, where)
             return why if manners else ""
         if all(call.needs == calls[0].needs for call in calls):
             backlog.advice[calls[0].needs] = NEEDS_FILES
-            self._rule_out(calls[0], seen.node, f"it {gap.what}", ruling)
+            self._rule_out(calls[0], seen.node, f"it {gap.what}", decision)
         else:
             for call in calls:
                 call.runs_alone = True  # That shows which function it was.
@@ -103,14 +103,14 @@ class Rulings:
     def on_unfit(self, call: Future, unfit: Unfit) -> None:
         """Have it judged that a node could not import what a call needs."""
         gap = Gap("PROGRAM", unfit.reason, is_certain=True)
-        ruling = self._ruling(
+        decision = self._decision(
             gap, call, unfit.node, False, self._backlog.manners_of(call)
         )
-        self._rule_out(call, unfit.node, unfit.reason, ruling)
+        self._rule_out(call, unfit.node, unfit.reason, decision)
 
-    def _ruling(
+    def _decision(
         self, gap: Gap, call: Future, node: str, is_at_home: bool, had: Manners
-    ) -> NodeRuling:
+    ) -> NodeDecision:
         status, unfit = self._status, self._backlog.unfit.get(call.needs, ())
         machine = status.name_of(node)
         case = {
@@ -123,15 +123,15 @@ class Rulings:
             "avoided": sorted({*had, *unfit} - {machine}),
             "may_run_in_place": self._options.may_run_in_place,
         }
-        return NodeRuling(**json.loads(_ask("pool_verdict", json.dumps(case))))
+        return NodeDecision(**json.loads(_ask("pool_verdict", json.dumps(case))))
 
     def _rule_out(
-        self, call: Future, node: str, reason: str, ruling: NodeRuling
+        self, call: Future, node: str, reason: str, decision: NodeDecision
     ) -> None:
         self._backlog.unfit.setdefault(call.needs, {})[self._status.name_of(node)] = (
             reason
         )
-        if ruling.is_failure and self._status.nodes:
+        if decision.is_failure and self._status.nodes:
             self._backlog.give_up_on(call.needs)
 
     def repeats_failure(
@@ -198,8 +198,8 @@ class Rulings:
         why, missed = self._status.voids.pop(task, ("", ""))
         blame = self._status.blames.pop(task, "")
         self._backlog.missed += [missed] if missed else []
-        if blame in (Manner.AT_HOME, Manner.WITHOUT_VIEW):
-            self._backlog.adopt(frozenset([Manner(blame)]), calls)
+        if blame in (Workaround.AT_HOME, Workaround.WITHOUT_VIEW):
+            self._backlog.adopt(frozenset([Workaround(blame)]), calls)
         if why and (blame or not is_plain):
             self._backlog.tell_of_repeat(calls, why)
         return why

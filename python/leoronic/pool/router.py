@@ -14,10 +14,10 @@ from typing import NamedTuple
 
 from .link import NodeLink
 from .open_calls import OpenCalls
-from .queued import SETUP_FACTOR, TRIAL_S, Queued
-from .standby import Insurance
-from .warm import NEEDED, Warm
-from .worker_links import Crew
+from .queued import SETUP_FACTOR, TRIAL_S, QueuedCalls
+from .standby import Standbys
+from .warm import NEEDED, WarmWorkers
+from .worker_links import WorkerLinks
 
 TASK_START_S = 0.2  # the least that starting a task is assumed to take
 OVERDUE_S = 2.0  # a call that has waited this long for a worker may go anywhere
@@ -25,7 +25,7 @@ HEAVY_SETUP_S = 0.5  # from here on, imports and the initializer are worth savin
 IDLE = "the pool had been idle for long"
 
 
-class Script(NamedTuple):
+class ScriptState(NamedTuple):
     """What the user's threads have done."""
 
     may_close: bool  # no more calls are expected soon
@@ -40,21 +40,27 @@ class Router:
     def __init__(self, link: NodeLink, backlog: OpenCalls, lends_core: bool) -> None:
         self._link, self._backlog, self._lends_core = link, backlog, lends_core
         self._is_named = bool(link.options.name)
-        self._queued = Queued(link, backlog)
-        self._insurance = Insurance(link, backlog, self._queued)
-        self._crew = Crew(link, backlog, self._insurance.note, self._insurance.release)
-        self._warm = Warm(link, backlog, self._crew)
+        self._queued = QueuedCalls(link, backlog)
+        self._standbys = Standbys(link, backlog, self._queued)
+        self._worker_links = WorkerLinks(
+            link, backlog, self._standbys.note, self._standbys.release
+        )
+        self._warm = WarmWorkers(link, backlog, self._worker_links)
 
-    def step(self, script: Script) -> bool:
+    def step(self, script: ScriptState) -> bool:
         """Make all decisions that are due. Return whether the link may be closed."""
-        backlog, queued, workers = self._backlog, self._queued, self._crew.workers
+        backlog, queued, workers = (
+            self._backlog,
+            self._queued,
+            self._worker_links.workers,
+        )
         backlog.pending.extend(c for c in backlog.admit() if not queued.adopt(c))
         is_closing = script.may_close and not backlog.open
         needs_cores = queued.is_waiting()
         uses_workers = not needs_cores and self._prefers_workers(script.is_leaving)
         is_insured = self._is_named and not self._lends_core
         if is_insured:
-            self._insurance.cover(workers, uses_workers, script.is_urgent)
+            self._standbys.cover(workers, uses_workers, script.is_urgent)
         if uses_workers:
             self._dispatch_to_workers()
         else:
@@ -66,11 +72,11 @@ class Router:
             script.has_cancelled, NEEDED if needs_cores else IDLE * is_closing
         )
         queued.tend(script.has_cancelled)
-        self._insurance.save(is_closing or script.is_leaving)
-        if queued.adding or self._insurance.has_unsaved() or self._link.deletions:
+        self._standbys.save(is_closing or script.is_leaving)
+        if queued.adding or self._standbys.has_unsaved() or self._link.deletions:
             return False
         if self._is_named and script.is_leaving:
-            if self._insurance.covers(workers) if is_insured else not backlog.open:
+            if self._standbys.covers(workers) if is_insured else not backlog.open:
                 return not backlog.incoming and backlog.head() is None
         return is_closing and all(w.is_stopped and not w.held for w in workers)
 
@@ -87,7 +93,7 @@ class Router:
         head = backlog.head()
         if head is None or is_leaving:
             return False
-        has_workers = any(worker.is_serving for worker in self._crew.workers)
+        has_workers = any(worker.is_serving for worker in self._worker_links.workers)
         if time.monotonic() > head.submitted_at + TRIAL_S and not has_workers:
             return False  # A standby needs a worker.
         seconds = max(TASK_START_S, backlog.setup_seconds)
@@ -101,7 +107,7 @@ class Router:
         self._warm.dispatch(self._lends_core)
         status = self._link.status
         if status.own_slots == status.slots or any(
-            worker.is_idle for worker in self._crew.workers
+            worker.is_idle for worker in self._worker_links.workers
         ):
             queued.take_back_overflow()
         elif not self._is_named and self._is_too_much_for_workers():
@@ -114,6 +120,6 @@ class Router:
             return False
         if time.monotonic() > head.submitted_at + OVERDUE_S:
             return True
-        starting = sum(not worker.is_ready for worker in self._crew.workers)
+        starting = sum(not worker.is_ready for worker in self._worker_links.workers)
         seconds = max(TASK_START_S, backlog.setup_seconds) * self._link.status.own_slots
         return len(backlog.pending) > starting and backlog.pending_seconds() > seconds

@@ -20,7 +20,7 @@ from .link import NodeLink
 from .open_calls import OpenCalls
 from .pool_options import PoolOptions
 from .queued import UNSTARTED
-from .router import Router, Script
+from .router import Router, ScriptState
 from .status import PoolStatus
 
 TICK_S = 0.05  # how soon timers, and the end of the main thread, are noticed
@@ -203,4 +203,4 @@ class Session:
         is_urgent = self._notice_interrupt() and is_leaving
         has_cancelled, self._has_cancelled = self._has_cancelled, False
         may_close = self.is_shut or is_leaving or is_expired
-        return router.step(Script(may_close, is_leaving, is_urgent, has_cancelled))
+        return router.step(ScriptState(may_close, is_leaving, is_urgent, has_cancelled))

@@ -18,7 +18,7 @@ from ..messages import PROGRAM, Report, encode
 from .batches import CALLS_MAX, RECEIPT, STANDBY, hints_of
 from .link import NodeLink
 from .open_calls import OpenCalls
-from .queued import Queued
+from .queued import QueuedCalls
 from .worker_record import WorkerRecord
 
 INSURE_S = 2.0  # calls that have been open for this long get a standby
@@ -34,10 +34,10 @@ class Standby(NamedTuple):
     calls: Sequence[Future]
 
 
-class Insurance:
+class Standbys:
     """The standbys and receipts of one link."""
 
-    def __init__(self, link: NodeLink, backlog: OpenCalls, queued: Queued) -> None:
+    def __init__(self, link: NodeLink, backlog: OpenCalls, queued: QueuedCalls) -> None:
         self._link, self._backlog, self._queued = link, backlog, queued
         self._standbys: list[Standby] = []
         self._look_at = self._renew_at = self._save_at = 0.0

@@ -8,7 +8,7 @@ import time
 from typing import NamedTuple, Sequence
 
 from ..calls import Future
-from ..inputs.call_files import View
+from ..inputs.call_files import WorkspaceFiles
 from ..inputs.states import ABSENT, contents_at, is_file, status_at
 from ..messages import Look, Report, Result, Seen, Use, Whose
 from .call_gaps import unseen
@@ -17,7 +17,7 @@ from .link import NodeLink
 from .open_calls import OpenCalls
 
 
-class Grounds:
+class StoredLooks:
     """The looks of one process, in order. A result rests on those before it."""
 
     def __init__(self, reports: Sequence[Report]) -> None:
@@ -29,7 +29,7 @@ class Grounds:
         # The index of the last look at each output.
         self._outputs = {x.path: n for n, x in left if x.whose.is_scripts}
         self._read = {look.path for look in self.looks if look.use is Use.READ}
-        self._checked: tuple[View | None, float] = (None, -math.inf)
+        self._checked: tuple[WorkspaceFiles | None, float] = (None, -math.inf)
         self._count = 0  # of the first looks, which were current then
         self._output_count = 0  # of the first looks whose outputs have been checked
 
@@ -42,7 +42,7 @@ class Grounds:
             self._count = next(failed, len(self.looks))
         return self.looks[self._count] if self._count < count else None
 
-    def has_outputs(self, count: int, view: View, backlog: OpenCalls) -> bool:
+    def has_outputs(self, count: int, view: WorkspaceFiles, backlog: OpenCalls) -> bool:
         """An altered output only gets a warning, as many calls may write one file."""
         for index in range(self._output_count, count):
             path, state = self.looks[index][2:4]
@@ -58,7 +58,7 @@ class Grounds:
             self._output_count = index + 1
         return True
 
-    def _holds(self, look: Look, view: View) -> bool:
+    def _holds(self, look: Look, view: WorkspaceFiles) -> bool:
         is_doubtful = look.whose is Whose.DOUBTFUL and look.state
         if look.use in (Use.CHANGE, Use.LEFT, *PASSING) or is_doubtful:
             return not unseen(look, view)
@@ -69,19 +69,19 @@ class Grounds:
         return look.use is Use.STAT and (look.path, contents_at(path)) in self._left
 
 
-class Stored(NamedTuple):
+class StoredResult(NamedTuple):
     """A result from a task's output, with what it rests on."""
 
     result: Result
     stdout: bytes
     stderr: bytes
     seen: Seen | None  # without the looks; None if version 1.2 stored the result
-    grounds: Grounds
+    stored_looks: StoredLooks
     looks: int  # how many of its looks precede the result
 
     def suits(self, call: Future, link: NodeLink, backlog: OpenCalls) -> bool:
         """Return whether it is still right for a call of a later run of the script."""
-        files, grounds = call.files, self.grounds
+        files, stored_looks = call.files, self.stored_looks
         if self.seen is None:  # Version 1.2 noted only the files that it had sent.
             named = filter(None, map(status_at, files.outside))
             submitted = time.time() - time.monotonic() + call.submitted_at
@@ -89,20 +89,20 @@ class Stored(NamedTuple):
                 return False
             return (
                 not files.uses_files
-                or grounds.files_read.items() <= files.view.digests.items()
+                or stored_looks.files_read.items() <= files.view.digests.items()
             )
-        look = grounds.first_outdated(self.looks, call)
+        look = stored_looks.first_outdated(self.looks, call)
         if look is not None and look.use is Use.UNKNOWN:
             why = f"{self.seen.node} could not tell what they rest on ({look.state})"
             backlog.tell_of_recomputing(why)
         if look is None and link.options.may_run_in_place:  # Then all files come home.
-            return grounds.has_outputs(self.looks, files.view, backlog)
+            return stored_looks.has_outputs(self.looks, files.view, backlog)
         return look is None
 
 
-def stored_in(reports: Sequence[Report]) -> list[Stored]:
+def stored_in(reports: Sequence[Report]) -> list[StoredResult]:
     """Return the results of a task, each with what was printed and used up to it."""
-    found, grounds, seen, count = [], Grounds(reports), None, 0
+    found, stored_looks, seen, count = [], StoredLooks(reports), None, 0
     versions: dict[str, str] = {}
     stdout = stderr = b""
     for report in reports:
@@ -112,6 +112,8 @@ def stored_in(reports: Sequence[Report]) -> list[Stored]:
             versions.update(report.seen.versions)
             seen = report.seen._replace(looks=[], versions=versions)
         for result in report.results:
-            found.append(Stored(result, stdout, stderr, seen, grounds, count))
+            found.append(
+                StoredResult(result, stdout, stderr, seen, stored_looks, count)
+            )
             stdout = stderr = b""
     return found

@@ -9,7 +9,7 @@ import sys
 import time
 from typing import Mapping, NamedTuple, Sequence
 
-from ..inputs.call_files import Interest, Manner, Manners
+from ..inputs.call_files import LikelyFiles, Manners, Workaround
 from ..inputs.handover import (
     DESCRIPTION,
     LOADED,
@@ -43,10 +43,10 @@ exec "$python" -B {program} "$@"
 """
 
 
-class Errand(NamedTuple):
+class TaskRequest(NamedTuple):
     """How some tasks are to run, and with which files."""
 
-    files: Interest
+    files: LikelyFiles
     manners: Manners
     needs: str  # of its calls
     excluded: Sequence[str]  # nodes
@@ -67,8 +67,8 @@ def origin_of(directory: str, named: Sequence[str], manners: Manners) -> ScriptS
         named=named,
         present=list(filter(os.path.exists, named)),
         since_ns=time.time_ns(),
-        is_in_place=Manner.IN_PLACE in manners,
-        is_observed=Manner.UNOBSERVED not in manners,
+        is_in_place=Workaround.IN_PLACE in manners,
+        is_observed=Workaround.UNOBSERVED not in manners,
     )
 
 
@@ -104,25 +104,30 @@ def write_program(folder: str, program: Mapping[str, bytes]) -> None:
 
 
 def write_description(
-    folder: str, errand: Errand, options: PoolOptions, loaded: LoadedPrograms
+    folder: str, task_request: TaskRequest, options: PoolOptions, loaded: LoadedPrograms
 ) -> None:
     """Write what inputs/handover.py describes."""
     with open(os.path.join(folder, LOADED), "w") as file:
-        json.dump(loaded._replace(name=sys.prefix + errand.needs)._asdict(), file)
-    prefixes = sys.prefix, sys.base_prefix, *map(str, sys.path), *errand.files.roots
+        json.dump(loaded._replace(name=sys.prefix + task_request.needs)._asdict(), file)
+    prefixes = (
+        sys.prefix,
+        sys.base_prefix,
+        *map(str, sys.path),
+        *task_request.files.roots,
+    )
     handover = PoolHandover(
-        outside=errand.files.outside,
-        unignored=errand.files.view.unignored,
-        prefixes=[path for path in prefixes if path != errand.files.view.home],
+        outside=task_request.files.outside,
+        unignored=task_request.files.view.unignored,
+        prefixes=[path for path in prefixes if path != task_request.files.view.home],
         # The script's PATH would change what `python` and `requirements` mean.
         variables={} if options.chooses_python else _variables(),
-        missed=errand.missed,
-        uses_views=Manner.WITHOUT_VIEW not in errand.manners,
-        is_plain_at_home=Manner.PLAIN_AT_HOME in errand.manners,
-        outlives_script=bool(options.name) and not errand.is_for_workers,
-        withheld=errand.files.view.withheld,
-        sent_outside=errand.files.view.sent_outside,
-        ignores_modes=errand.files.view.ignores_modes,
+        missed=task_request.missed,
+        uses_views=Workaround.WITHOUT_VIEW not in task_request.manners,
+        is_plain_at_home=Workaround.PLAIN_AT_HOME in task_request.manners,
+        outlives_script=bool(options.name) and not task_request.is_for_workers,
+        withheld=task_request.files.view.withheld,
+        sent_outside=task_request.files.view.sent_outside,
+        ignores_modes=task_request.files.view.ignores_modes,
     )
     # A node of an earlier release refuses fields that it does not know.
     optional = PoolHandover._field_defaults

@@ -22,8 +22,8 @@ from ..messages import Batch
 from .link import Ending, NodeLink, small_blobs
 from .open_calls import OpenCalls
 from .pacing import Pacing
-from .task_folder import Errand, program_files
-from .worker_links import Crew
+from .task_folder import TaskRequest, program_files
+from .worker_links import WorkerLinks
 from .worker_record import WorkerRecord
 
 BATCH_S = 0.1  # short calls are sent together until they take this long
@@ -37,11 +37,13 @@ SURPLUS_S = 1.0  # a worker that is still queued is deleted after this long unwa
 STALL_S = 0.25  # if the script stands still for longer, results may be waiting unread
 
 
-class Warm:
+class WarmWorkers:
     """Decides which workers a link has, and what they run."""
 
-    def __init__(self, link: NodeLink, backlog: OpenCalls, crew: Crew) -> None:
-        self._link, self._backlog, self._crew = link, backlog, crew
+    def __init__(
+        self, link: NodeLink, backlog: OpenCalls, worker_links: WorkerLinks
+    ) -> None:
+        self._link, self._backlog, self._worker_links = link, backlog, worker_links
         self._pacing = Pacing(link.status, backlog)
         self._has_had_standin = False
         self._numbers = itertools.count(1)
@@ -52,7 +54,7 @@ class Warm:
 
     def dispatch(self, lends_core: bool) -> None:
         """Give pending calls to idle workers, and start workers for the rest."""
-        status, workers = self._link.status, self._crew.workers
+        status, workers = self._link.status, self._worker_links.workers
         if self._backlog.head() is None:
             return
         self._wanted_at = time.monotonic()
@@ -63,9 +65,11 @@ class Warm:
         for worker in idle:
             if self._backlog.head() is not None and not self._assign(worker):
                 if worker.held:  # With its files home, it may be able to take others.
-                    self._crew.collect(worker)
+                    self._worker_links.collect(worker)
                 else:  # It must not stand in their way.
-                    self._crew.retire(worker, "calls needed other files or packages")
+                    self._worker_links.retire(
+                        worker, "calls needed other files or packages"
+                    )
         if self._backlog.head() is None:
             return
         if lends_core and not any(worker.view is None for worker in workers):
@@ -79,8 +83,8 @@ class Warm:
         now, status = time.monotonic(), self._link.status
         stuck = {task.id: task.obstacle for task in status.stuck()}
         elapsed, self._tended_at = now - self._tended_at, now
-        self._pacing.note_time(self._crew.workers)
-        for worker in self._crew.workers:
+        self._pacing.note_time(self._worker_links.workers)
+        for worker in self._worker_links.workers:
             if worker.is_leaving or worker.is_collected:
                 continue
             if worker.writer is None or worker.rehearsed:
@@ -89,7 +93,7 @@ class Warm:
                 self._tend_idle(worker, why_all_go)
             elif has_cancelled and not any(c.is_open for c in worker.calls.values()):
                 worker.why_ended = "a running call was cancelled"
-                self._crew.stop(worker)
+                self._worker_links.stop(worker)
             elif self._link.options.timeout_s:
                 self._run_clock(worker, min(elapsed, now - worker.busy_at))
 
@@ -101,23 +105,23 @@ class Warm:
         if worker.is_standin and (obstacle or not self._all_are_cold()):
             is_surplus = True
         if why_all_go or (is_queued and is_surplus):
-            self._crew.stop(worker)
+            self._worker_links.stop(worker)
         elif obstacle:
             self._on_stuck(worker, obstacle)
 
     def _tend_idle(self, worker: WorkerRecord, why_all_go: str) -> None:
         why = why_all_go or self._reason_to_go(worker)
         if why is not None:
-            self._crew.retire(worker, why)
+            self._worker_links.retire(worker, why)
         elif worker.held:
-            self._crew.collect(worker)
+            self._worker_links.collect(worker)
 
     def _run_clock(self, worker: WorkerRecord, seconds: float) -> None:
         """Charge time to a busy worker's call, unless its node is paused."""
         if not self._link.status.is_paused(worker.task):
             worker.unanswered_s += min(seconds, STALL_S)
         if worker.unanswered_s > self._link.options.timeout_s:
-            self._crew.time_out(worker)
+            self._worker_links.time_out(worker)
 
     def _must_pause(self, worker: WorkerRecord) -> bool:
         """Return whether an idle worker gets no call now, even if some are pending."""
@@ -158,10 +162,10 @@ class Warm:
         if avoiding:  # The nodes where they have failed may be the only ones that fit.
             for call in avoiding:
                 call.avoids = ()
-            self._crew.stop(worker)
+            self._worker_links.stop(worker)
         elif worker.needs in self._backlog.unfit:
             self._backlog.give_up_on(worker.needs)
-            self._crew.stop(worker)
+            self._worker_links.stop(worker)
         else:
             self._backlog.warn_stuck(obstacle)
 
@@ -174,7 +178,9 @@ class Warm:
         if first is None:
             return False
         is_paused = self._link.status.is_paused
-        others = (w for w in self._crew.workers if w.is_serving and w is not worker)
+        others = (
+            w for w in self._worker_links.workers if w.is_serving and w is not worker
+        )
         rivals = [w for w in others if not (w.rehearsed or is_paused(w.task))]
         rivals = [w for w in rivals if self._may_run(w, first)]
         if worker.is_ready and self._pacing.is_outpaced(worker, first, rivals):
@@ -229,12 +235,16 @@ class Warm:
 
     def _start_workers(self, limit: int) -> None:
         limit = min(limit, self._link.options.max_workers or limit)
-        staying = [worker for worker in self._crew.workers if not worker.is_leaving]
+        staying = [
+            worker for worker in self._worker_links.workers if not worker.is_leaving
+        ]
         starting = [w for w in staying if w.writer is None or w.rehearsed]
         if len(staying) >= limit and not starting:
             return
         # A leaving worker that is still in a call counts against max_workers.
-        room = limit - sum(1 for w in self._crew.workers if w.calls or not w.is_leaving)
+        room = limit - sum(
+            1 for w in self._worker_links.workers if w.calls or not w.is_leaving
+        )
         # By the call whose files they get.
         parcels: dict[Future, list[WorkerRecord]] = {}
         for call in itertools.islice(self._backlog.pending, limit):
@@ -246,7 +256,7 @@ class Warm:
                 model = next((m for m in parcels if self._is_like(m, call)), call)
                 parcels.setdefault(model, []).append(self._worker_for(model))
         for model, workers in parcels.items():
-            self._crew.workers += workers
+            self._worker_links.workers += workers
             self._link.spawn(self._add(model, workers))
 
     def _worker_for(self, call: Future) -> WorkerRecord:
@@ -256,7 +266,9 @@ class Warm:
 
     def _all_are_cold(self) -> bool:
         """Return whether the ordinary workers are all starting on other machines."""
-        workers = [w for w in self._crew.workers if not (w.is_leaving or w.is_standin)]
+        workers = [
+            w for w in self._worker_links.workers if not (w.is_leaving or w.is_standin)
+        ]
         return bool(workers) and all(
             self._link.status.is_away(w.task) and (w.writer is None or w.rehearsed)
             for w in workers
@@ -267,10 +279,10 @@ class Warm:
         call, status = self._backlog.head(), self._link.status
         if call is None or self._has_had_standin or not status.home:
             return
-        if len(self._crew.workers) < status.own_slots and self._all_are_cold():
+        if len(self._worker_links.workers) < status.own_slots and self._all_are_cold():
             worker = self._worker_for(call)
             worker.is_standin = self._has_had_standin = True
-            self._crew.workers.append(worker)
+            self._worker_links.workers.append(worker)
             self._link.spawn(self._add(call, [worker]))
 
     def _is_like(self, model: Future, call: Future) -> bool:
@@ -283,20 +295,24 @@ class Warm:
         for worker in workers:
             channel = await link.connect("pool_accept", worker.task)
             node = (await channel.read_line()).decode()
-            link.spawn(self._crew.attend(worker, channel, link.ending_of(worker.task)))
+            link.spawn(
+                self._worker_links.attend(worker, channel, link.ending_of(worker.task))
+            )
         borrowed = [one.name for one in link.status.nodes if one.is_borrowed]
         excluded = [*self._backlog.unfit.get(model.needs, ()), *model.avoids, *borrowed]
         if workers[0].is_standin:
             excluded += {one.name for one in link.status.nodes} - {link.status.home}
         missed = list(self._backlog.missed)
-        errand = Errand(
+        task_request = TaskRequest(
             model.files, workers[0].manners, model.needs, excluded, True, missed
         )
-        plan = link.plan(errand, link.setup_blobs, {}, node)
+        plan = link.plan(task_request, link.setup_blobs, {}, node)
         tasks = [worker.task for worker in workers if not worker.is_stopped]
         program = program_files(link.options, plan)
         try:
-            await link.add(link.transient_name, model.name, tasks, (), program, errand)
+            await link.add(
+                link.transient_name, model.name, tasks, (), program, task_request
+            )
         except (OSError, ValueError) as problem:
             if isinstance(problem, ConnectionError):
                 raise
@@ -312,5 +328,5 @@ class Warm:
     def _start_locally(self) -> None:
         """Start a worker on the core of the task that this pool was created in."""
         worker = WorkerRecord(f"{self._link.transient_name}-local", None, "")
-        self._crew.workers.append(worker)
-        self._link.spawn(self._crew.attend_locally(worker))
+        self._worker_links.workers.append(worker)
+        self._link.spawn(self._worker_links.attend_locally(worker))

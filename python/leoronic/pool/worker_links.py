@@ -20,7 +20,7 @@ from typing import Callable, Sequence
 
 from ..calls import Future, TaskDied, show_output
 from ..control import JOINED
-from ..inputs.call_files import Manner
+from ..inputs.call_files import Workaround
 from ..inputs.handover import LoadedPrograms
 from ..messages import (
     LENGTH,
@@ -49,7 +49,7 @@ from .link import Ending, NodeLink, PortChannel, small_blobs
 from .open_calls import OpenCalls
 from .package import PACKAGE
 from .queued import FINISHED
-from .remedies import Rulings
+from .remedies import Remedies
 from .task_folder import origin_of
 from .worker_record import BlobCopy, WorkerRecord
 
@@ -64,7 +64,7 @@ LOCAL_ENTRY_POINT = (
 )
 
 
-class Crew:
+class WorkerLinks:
     """The workers of one link.
 
     `on_results` is told of a named pool's results once they are final. `on_leaving` is
@@ -83,7 +83,7 @@ class Crew:
         self._link, self._backlog = link, backlog
         self._copies: dict[tuple[str, str], BlobCopy] = {}  # by node and digest
         self._failed_starts = 0
-        self._rulings = Rulings(link.options, link.status, backlog)
+        self._remedies = Remedies(link.options, link.status, backlog)
 
     # --- ending workers ---------------------------------------------------------------
 
@@ -186,7 +186,7 @@ class Crew:
         channel = PortChannel(*await asyncio.open_connection(sock=ours))
         try:
             small = small_blobs(self._link.setup_blobs)
-            origin = origin_of(os.getcwd(), (), frozenset([Manner.IN_PLACE]))
+            origin = origin_of(os.getcwd(), (), frozenset([Workaround.IN_PLACE]))
             origin = origin._replace(is_observed=bool(self._link.options.name))
             channel.writer.write(
                 encode(Plan(self._link.setup, origin, {}, small, {}, ""))
@@ -284,7 +284,7 @@ class Crew:
             self._backlog.break_down(message.traceback)
         else:
             self._backlog.requeue(calls)
-            self._rulings.on_unfit(first, message)
+            self._remedies.on_unfit(first, message)
 
     def _objection(self, worker: WorkerRecord, report: Report) -> str:
         """Take note of what a worker has used; return why that spoils its calls."""
@@ -294,7 +294,7 @@ class Crew:
         if not self._link.options.name:  # No stored result rests on them.
             worker.basis.looks.clear()
         if worker.view is None:
-            self._rulings.tell_of(worker.seen)
+            self._remedies.tell_of(worker.seen)
             return ""
         for view in {c.files.view for c in calls if worker.may_be_outdated_for(c)}:
             look = worker.basis.first_outdated(copies, view)
@@ -306,7 +306,7 @@ class Crew:
                     why = f"it waits for {look.path}, which its copy of the files lacks"
                     self._backlog.tell_of_repeat(calls, why)
                     return why
-        rulings, had = self._rulings, worker.manners
+        rulings, had = self._remedies, worker.manners
         failures = ((worker.calls[result.id], result) for result in report.results)
         why = rulings.rejects(report, calls or worker.rehearsed, had)
         whys = (rulings.repeats_failure(*pair, worker.seen, had) for pair in failures)
@@ -378,7 +378,7 @@ class Crew:
             is_folded = look.path in view.files and view.files[look.path].data is None
             if not is_folded and is_overtaken(look, view):
                 gap = Gap("SHARING", f"changes {look.path}, which others change too")
-                if not look.state or self._rulings.repeats(
+                if not look.state or self._remedies.repeats(
                     gap, calls, worker.seen, worker.manners
                 ):
                     self._discard(
@@ -430,7 +430,7 @@ class Crew:
         self.workers.remove(worker)
         self._leave(worker)
         is_plain = not worker.basis.has_effects
-        why = self._rulings.on_void(worker.task, worker.unfinished(), is_plain)
+        why = self._remedies.on_void(worker.task, worker.unfinished(), is_plain)
         if worker.calls_given:
             backlog.why_replaced = why or worker.why_ended or backlog.why_replaced
         self._settle_held(worker, ending, why)

@@ -8,11 +8,17 @@ import time
 from typing import NamedTuple
 
 from ..calls import Future
-from ..inputs.call_files import FOR_FILES, FileAtSubmit, Manner, Manners, View
+from ..inputs.call_files import (
+    FOR_FILES,
+    FileAtSubmit,
+    Manners,
+    Workaround,
+    WorkspaceFiles,
+)
 from ..inputs.states import lies_in
 from ..messages import OUTSIDE, Hello, NewFile, Report, Seen, Sight, encode
 from ..pickling.uses import Blob
-from .file_checks import Basis
+from .file_checks import WorkerLooks
 
 UPDATE_BYTES = 16 << 20  # For more, a new worker is quicker: nodes share what they get.
 
@@ -21,12 +27,16 @@ class WorkerRecord:
     """The script's record of one worker."""
 
     def __init__(
-        self, task: str, view: View | None, needs: str, manners: Manners = frozenset()
+        self,
+        task: str,
+        view: WorkspaceFiles | None,
+        needs: str,
+        manners: Manners = frozenset(),
     ) -> None:
         self.task, self.needs, self.manners = task, needs, manners
         self.added_at = time.monotonic()  # Its copies of files are no older.
         self.seen = Seen("", Sight.PLAIN, [], {})  # as in its latest report
-        self.basis = Basis()
+        self.basis = WorkerLooks()
         # None: it is a child of the script, in the same directory.
         self.view = view
         self.is_updated = False  # It has had another view.
@@ -66,7 +76,7 @@ class WorkerRecord:
     def moot_manners(self) -> Manners:
         """Those that make no difference where it runs."""
         if self.seen.sight is Sight.VIEW_AT_HOME:
-            return frozenset([Manner.IN_PLACE])
+            return frozenset([Workaround.IN_PLACE])
         is_away = self.seen.node and not self.seen.sight.is_at_home
         return FOR_FILES if is_away else frozenset()
 
@@ -107,7 +117,7 @@ class WorkerRecord:
         is_current = self.basis.suits(new, call.files_since, {u.path for u in updates})
         return updates if is_current else None
 
-    def _update(self, place: str, view: View, call: Future) -> NewFile | None:
+    def _update(self, place: str, view: WorkspaceFiles, call: Future) -> NewFile | None:
         path, file = os.path.join(view.home, place), view.files.get(place)
         is_plain = os.path.realpath(path) == path and not place.startswith(OUTSIDE)
         # An equal state proves nothing: a write through a mapping may keep the time.

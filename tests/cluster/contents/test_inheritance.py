@@ -8,10 +8,10 @@ from records import table
 from records.needs import File, Needs, Workspace
 from records.record import SMALL_BYTES, NewTask, Phase, State
 from roles.result_locations import ResultLocator
-from tests.support.core_network import Lan
+from tests.support.fakes.core_network import Lan
 from tests.support.helpers import calls_of
-from tests.support.sample_members import A, process
-from tests.support.sample_records import V, W
+from tests.support.samples.sample_members import A, process
+from tests.support.samples.sample_records import V, W
 
 
 class DrainedComrade:

@@ -8,8 +8,8 @@ from records.needs import Needs
 from records.record import Content, NewTask, Phase
 from records.submitter import Submitter
 from taskqueue import Queue
-from tests.support.sample_members import A, B
-from tests.support.sample_records import V, W
+from tests.support.samples.sample_members import A, B
+from tests.support.samples.sample_records import V, W
 
 JOB, OTHER_JOB = "job/1-" + W, "other/1-" + V
 FIRST, SECOND = Content(100, "1" * 64), Content(200, "2" * 64)

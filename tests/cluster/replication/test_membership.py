@@ -5,7 +5,17 @@ import pytest
 from cluster.frames import MEMBERS_MAX, TERM_MAX, first_facts
 from cluster.replication import membership
 from cluster.replication.membership import PROMISE_S, Membership
-from tests.support.sample_members import GHOST, OFFER, A, B, C, D, F, facts, process
+from tests.support.samples.sample_members import (
+    GHOST,
+    OFFER,
+    A,
+    B,
+    C,
+    D,
+    F,
+    facts,
+    process,
+)
 
 
 def ballot_of(term, node):

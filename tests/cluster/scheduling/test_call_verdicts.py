@@ -13,7 +13,7 @@ from cluster.scheduling.verdicts import (
     CallCase,
     verdict_on_call,
 )
-from leoronic.inputs.call_files import Manner
+from leoronic.inputs.call_files import Workaround
 from records.ended import Lack
 
 CASE = CallCase(Lack.PATH, True, "b", False, ["a", "b", "c"], "a", [], True)
@@ -44,9 +44,9 @@ LACKS = [Lack[name] for name in "PROGRAM PATH HOME NO_VIEW SHARING RIGHTS".split
 )
 @pytest.mark.parametrize("is_certain", [True, False])
 def test_a_call_runs_again_or_fails_or_gets_a_warning(lack, facts, blames, is_certain):
-    ruling = verdict_on_call(CASE._replace(lack=lack, is_certain=is_certain, **facts))
-    assert set(ruling.blames) == blames
-    assert ruling.is_failure == (is_certain and not blames)
+    decision = verdict_on_call(CASE._replace(lack=lack, is_certain=is_certain, **facts))
+    assert set(decision.blames) == blames
+    assert decision.is_failure == (is_certain and not blames)
 
 
 def test_no_series_of_lacks_repeats_a_call_for_ever_or_leaves_it_no_machine():
@@ -54,20 +54,20 @@ def test_no_series_of_lacks_repeats_a_call_for_ever_or_leaves_it_no_machine():
         pick, avoided = random.Random(seed).choice, set()
         machines = pick(["a", "b", "ab", "abc", "bc"])
         case = CASE._replace(machines=list(machines), home="a" * ("a" in machines))
-        for _ in range(len(machines) + len(Manner)):
+        for _ in range(len(machines) + len(Workaround)):
             usable = set("a" if ELSEWHERE in avoided else machines) - avoided
             machine = pick(sorted(usable))
             case = case._replace(lack=pick(LACKS), avoided=sorted(avoided))
-            ruling = verdict_on_call(
+            decision = verdict_on_call(
                 case._replace(machine=machine, is_at_home=machine == "a")
             )
-            if not ruling.blames:
+            if not decision.blames:
                 break
-            avoided.update(ruling.blames)
+            avoided.update(decision.blames)
         else:
             pytest.fail(f"seed {seed} does not end")
 
 
 def test_the_pool_has_a_manner_for_each_blame():
     blames = {ELSEWHERE, ANY_VIEW, COPY_AT_HOME, CALLERS_PROGRAMS, MONITOR}
-    assert set(map(Manner, blames)) == set(Manner) - {Manner.PLAIN_AT_HOME}
+    assert set(map(Workaround, blames)) == set(Workaround) - {Workaround.PLAIN_AT_HOME}

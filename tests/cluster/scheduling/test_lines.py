@@ -7,7 +7,7 @@ import pytest
 
 from cluster.scheduling.scheduler import PATIENCE_S
 from records.record import Phase
-from tests.support.scheduler_bench import Bench, W
+from tests.support.fakes.scheduler_bench import Bench, W
 
 M = 1 << 20
 GPU, TWO_GPUS = (("gpu", 1),), (("gpu", 2),)

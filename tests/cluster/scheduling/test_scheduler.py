@@ -15,8 +15,8 @@ from records.checks import canonical
 from records.encoding import text_of
 from records.needs import File
 from records.record import UNFINISHED, Phase, State
+from tests.support.fakes.scheduler_bench import Bench, W, matches
 from tests.support.helpers import calls_of
-from tests.support.scheduler_bench import Bench, W, matches
 from tests.support.tiers import extra, seed_tiers, slow
 
 MIB = 1 << 20

@@ -9,11 +9,11 @@ from cluster.scheduling.verdicts import ANY_VIEW, ELSEWHERE, full_view_on
 from cluster.scheduling.way_choice import choose_way
 from conditions import Condition
 from records.needs import Needs
-from records.record import Checking, Phase, Standing
+from records.record import Checking, Phase, Restrictions
 from records.submitter import MINE, NODE, Submitter
 from records.ways import Way
-from tests.support.sample_members import A, B, C, facts, process
-from tests.support.scheduler_bench import Bench, W
+from tests.support.fakes.scheduler_bench import Bench, W
+from tests.support.samples.sample_members import A, B, C, facts, process
 
 CALLER = Submitter(A, "Debian 12 on x86_64", serves_views=True, site="laptop")
 NO_FUSE = "it may not open /dev/fuse"
@@ -47,14 +47,16 @@ TASKS = {
     "unserved": ({"serves_views": False}, ()),  # --no-send, or LEORONIC_VIEW=off
 }
 STANDINGS = {
-    "nothing": Standing(),
-    "no view works": Standing(frozenset([ANY_VIEW])),
-    "its processor is old": Standing(frozenset([full_view_on(B)])),
-    "another processor is old": Standing(frozenset([full_view_on(C)])),
-    "it lacks a program": Standing(frozenset([B])),
-    "a file was missed": Standing(has_missed=True),
-    "a view is checked": Standing(doubted=frozenset([ELSEWHERE]), check=Checking.DUE),
-    "a system is checked": Standing(check=Checking.DUE),
+    "nothing": Restrictions(),
+    "no view works": Restrictions(frozenset([ANY_VIEW])),
+    "its processor is old": Restrictions(frozenset([full_view_on(B)])),
+    "another processor is old": Restrictions(frozenset([full_view_on(C)])),
+    "it lacks a program": Restrictions(frozenset([B])),
+    "a file was missed": Restrictions(has_missed=True),
+    "a view is checked": Restrictions(
+        doubted=frozenset([ELSEWHERE]), check=Checking.DUE
+    ),
+    "a system is checked": Restrictions(check=Checking.DUE),
 }
 
 FULL, LOCAL = (Way.FULL, ""), (Way.LOCAL, "")
@@ -69,11 +71,11 @@ def worker_of(name):
     return Worker(process(B), {}, facts(B, **{**usual, **WORKERS[name]}), "old9")
 
 
-def choice(worker, task="usual", standing="nothing", is_served=True):
+def choice(worker, task="usual", restrictions="nothing", is_served=True):
     wishes, conditions = TASKS[task]
     submitter = CALLER._replace(**wishes)
     needs = Needs(conditions=tuple(map(Condition, conditions)), submitter=submitter)
-    return choose_way(worker_of(worker), needs, STANDINGS[standing], is_served)
+    return choose_way(worker_of(worker), needs, STANDINGS[restrictions], is_served)
 
 
 @pytest.mark.parametrize(
@@ -123,7 +125,7 @@ def test_the_way_follows_from_the_worker_and_the_task(worker, task, expected):
 
 
 @pytest.mark.parametrize(
-    "worker, standing, expected",
+    "worker, restrictions, expected",
     [
         ("other", "no view works", UNFIT_FOR_VIEWS),
         ("home", "no view works", UNFIT_FOR_VIEWS),
@@ -135,8 +137,8 @@ def test_the_way_follows_from_the_worker_and_the_task(worker, task, expected):
         ("home", "a system is checked", LOCAL),
     ],
 )
-def test_a_job_avoids_only_the_ways_that_its_runs_blame(worker, standing, expected):
-    assert choice(worker, standing=standing) == expected
+def test_a_job_avoids_only_the_ways_that_its_runs_blame(worker, restrictions, expected):
+    assert choice(worker, restrictions=restrictions) == expected
 
 
 @pytest.mark.parametrize("worker", ["other", "arm", "temporary"])

@@ -10,16 +10,16 @@ from commands.adding import option_parser
 from commands.adding.foreign_options import advice_on_options
 from commands.bash.placeholders import Fields, Template
 from commands.inputs.slurm_scripts import ignored_directives
+from commands.manual import help as manual
+from commands.manual import other_tools_page
 from commands.port import other_tools
 from commands.port.errors import UsageError
-from commands.programs import help as manual
-from commands.programs import other_tools_page
 from leoronic.task_options import TASK_OPTIONS, V1_5
 from node.advice import in_message
 from records.ways import Way
-from tests.support.every_way import in_ways
+from tests.support.clusters.every_way import in_ways
+from tests.support.fakes.offline_comrade import OfflineComrade
 from tests.support.helpers import CHECKOUT
-from tests.support.offline_comrade import OfflineComrade
 
 REFUSED = {
     "map -j4": "--at-most 4",

@@ -10,8 +10,8 @@ import pytest
 from commands.inputs.caller_clock import seconds_until
 from node.config.node_settings import read_settings
 from node.errors import Misuse
-from tests.support.nodes import Member
-from tests.support.offline_comrade import OfflineComrade
+from tests.support.clusters.nodes import Member
+from tests.support.fakes.offline_comrade import OfflineComrade
 
 NO_QUESTIONS = " shell 24"
 

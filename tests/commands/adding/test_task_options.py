@@ -11,7 +11,7 @@ from leoronic.pool import pool_options
 from leoronic.task_options import TASK_OPTIONS, Duration, Integer, OneOf, Size
 from records import encoding
 from records.needs import NO_NEEDS, Needs
-from tests.support.offline_comrade import OfflineComrade
+from tests.support.fakes.offline_comrade import OfflineComrade
 
 FIELDS = "0", "1", "0", "true", "", "", "true"
 REST = {  # what each verb needs after its options

@@ -12,8 +12,8 @@ import pytest
 
 from node import program
 from tests.support import requires
+from tests.support.clusters.nodes import Member
 from tests.support.helpers import CHECKOUT, COOKIE, until
-from tests.support.nodes import Member
 
 pytestmark = pytest.mark.medium
 BUILDS = """

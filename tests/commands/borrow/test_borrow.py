@@ -13,14 +13,14 @@ import pytest
 
 from commands.borrow.guard import NOT_ALLOWED
 from node.transfer.serving import RELAY
-from node.wire import End
+from node.wire import LinkEnd
 from records.needs import Needs
 from records.record import NewTask
-from tests.support.fake_pilots import FakePilots
+from tests.support.clusters.large_data import library, stored, sums
+from tests.support.fakes.fake_pilots import FakePilots
+from tests.support.fakes.offline_comrade import request
 from tests.support.helpers import COOKIE, until
-from tests.support.large_data import library, stored, sums
-from tests.support.offline_comrade import request
-from tests.support.slurmlab import PATIENCE_S, Borrowing, SlurmLab
+from tests.support.machines.slurmlab import PATIENCE_S, Borrowing, SlurmLab
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 NEVER_STARTING = ("--", "--begin=now+1hour")
@@ -236,14 +236,14 @@ def test_the_credential_opens_nothing_but_the_borrow_that_made_it(lab, home):
     with Borrowing(home) as borrow, lab.network_of("n1"), FakePilots(lab, 1) as old:
         old.await_attached()
         borrow.interrupt()
-        await_refusal(old, End.REFUSED)
+        await_refusal(old, LinkEnd.REFUSED)
     lab.await_clean()
 
     with Borrowing(home), lab.network_of("n1"):
         with FakePilots(lab, 1, old.cookie) as at_the_next:
-            await_refusal(at_the_next, End.WRONG_COOKIE)
+            await_refusal(at_the_next, LinkEnd.WRONG_COOKIE)
         with lab.network_of("home"), FakePilots(lab, 1) as at_the_comrade:
             at_the_comrade.port = home.port
             at_the_comrade.all[0].core.choice.known = {home.address}
-            await_refusal(at_the_comrade, End.WRONG_COOKIE)
+            await_refusal(at_the_comrade, LinkEnd.WRONG_COOKIE)
     lab.await_clean()

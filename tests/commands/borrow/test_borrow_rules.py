@@ -8,7 +8,7 @@ import pytest
 from cluster.working.worker import Identity, RunKeeper
 from commands.borrow.borrow_options import parse
 from commands.borrow.guard import NOT_ALLOWED, Guard, Verdict
-from commands.borrow.policy import BorrowStep, Demand, Pilots, Sightings
+from commands.borrow.policy import BorrowStep, Demand, Pilots, SeenPilots
 from commands.port.errors import UsageError
 from node.contents.manifest import Entry, Kind, ManifestWriter
 from node.links.services import Service
@@ -20,12 +20,12 @@ from records.needs import File, Needs
 from records.record import NewTask, Phase
 from records.submitter import CATALOG_NAME, VARIABLES_NAME
 from taskqueue import Queue
-from tests.support.scheduler_bench import Bench, W
+from tests.support.fakes.scheduler_bench import Bench, W
 
 PILOT, COMRADE = "a" * 16, "b" * 16
 INPUT, SECRET = "1" * 64, "2" * 64
 KEY, RUN = "1-" + COMRADE, "1.1.%s.1" % COMRADE
-NOTHING_SEEN = Sightings(set(), set())
+NOTHING_SEEN = SeenPilots(set(), set())
 
 
 def granted(command="true", key=KEY, worker=PILOT):
@@ -248,7 +248,7 @@ def test_as_many_pilots_are_submitted_as_the_tasks_fill_within_the_limit():
         pilots.on_submitted(job)
     assert "--at-most 3" in pilots.plan(Demand(99, 99, ""), NOTHING_SEEN).why_none
     assert pilots.plan(Demand(0, 0, "none"), NOTHING_SEEN).cancel == ["1", "2", "3"]
-    assert pilots.plan(Demand(0, 0, "none"), Sightings({"1", "3"}, set())).cancel == [
+    assert pilots.plan(Demand(0, 0, "none"), SeenPilots({"1", "3"}, set())).cancel == [
         "2"
     ]
 

@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from tests.support.helpers import until
-from tests.support.slurmlab import PATIENCE_S, Borrowing, SlurmLab
+from tests.support.machines.slurmlab import PATIENCE_S, Borrowing, SlurmLab
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 NEVER = "--begin=now+1hour"

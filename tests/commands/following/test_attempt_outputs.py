@@ -9,7 +9,7 @@ from commands.following import lookup, printing
 from commands.submit import run
 from node.futures import spawn
 from records.record import Phase, Record, Run, State
-from tests.support.offline_comrade import OfflineComrade
+from tests.support.fakes.offline_comrade import OfflineComrade
 
 
 @pytest.fixture

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from cluster.departure import Departure, Leave
-from tests.support.offline_cluster import OfflineCluster
+from cluster.departure import Departure, PowerOffAnswer
+from tests.support.fakes.offline_cluster import OfflineCluster
 
 SIZE = 48 << 20
 SENTENCE = "old2 is fetching files (48M so far)"
@@ -56,7 +56,7 @@ def test_fetching_ahead_is_shown_only_for_jobs_that_the_machine_could_run(cluste
     assert b"fetching" not in shown(cluster, "why", "large").out
 
 
-@pytest.mark.parametrize("leave", Leave)
+@pytest.mark.parametrize("leave", PowerOffAnswer)
 def test_the_progress_line_has_room_for_it_beside_any_advice(
     cluster, monkeypatch, leave
 ):

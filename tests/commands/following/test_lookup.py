@@ -3,7 +3,7 @@
 import pytest
 
 from records.checks import canonical
-from tests.support.offline_comrade import OfflineComrade
+from tests.support.fakes.offline_comrade import OfflineComrade
 
 
 @pytest.fixture

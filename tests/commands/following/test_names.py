@@ -7,8 +7,8 @@ import pytest
 
 from commands.port.columns import width_of
 from commands.port.short_names import ShortNames, is_shown_as
-from tests.support.nodes import Member
-from tests.support.offline_cluster import OfflineCluster
+from tests.support.clusters.nodes import Member
+from tests.support.fakes.offline_cluster import OfflineCluster
 
 LONG = "a-long-part-that-they-share"
 FAMILIES = [

@@ -6,9 +6,9 @@ from shlex import quote
 import pytest
 
 from records.record import Phase
+from tests.support.clusters.nodes import Cluster
+from tests.support.fakes.offline_comrade import OfflineComrade
 from tests.support.helpers import until
-from tests.support.nodes import Cluster
-from tests.support.offline_comrade import OfflineComrade
 
 
 class Followed:

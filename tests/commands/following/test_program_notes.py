@@ -4,7 +4,7 @@ import pytest
 
 from commands.software.survey import _commonness
 from records.submitter import Submitter
-from tests.support.offline_cluster import OfflineCluster
+from tests.support.fakes.offline_cluster import OfflineCluster
 
 
 def said(cluster, program, shell="one"):

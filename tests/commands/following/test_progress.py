@@ -2,11 +2,11 @@
 
 import pytest
 
-from cluster.departure import Departure, Leave
+from cluster.departure import Departure, PowerOffAnswer
 from commands.following.progress import MAY_LEAVE, MUST_STAY
 from records.submitter import Submitter
-from tests.support.offline_cluster import OfflineCluster
-from tests.support.offline_comrade import OfflineComrade
+from tests.support.fakes.offline_cluster import OfflineCluster
+from tests.support.fakes.offline_comrade import OfflineComrade
 
 
 def start(comrade, line, **head):
@@ -39,7 +39,11 @@ def test_without_a_terminal_it_says_once_why_a_task_cannot_start(line):
 
 @pytest.mark.parametrize(
     "leave, ending",
-    [(Leave.YES, MAY_LEAVE), (Leave.NO, MUST_STAY), (Leave.NOT_YET, "on for now")],
+    [
+        (PowerOffAnswer.YES, MAY_LEAVE),
+        (PowerOffAnswer.NO, MUST_STAY),
+        (PowerOffAnswer.NOT_YET, "on for now"),
+    ],
 )
 def test_the_advice_fits_beside_the_counts(monkeypatch, leave, ending):
     monkeypatch.setattr(Departure, "decide", lambda self, records: leave)
@@ -52,7 +56,7 @@ def test_the_advice_fits_beside_the_counts(monkeypatch, leave, ending):
     assert line.endswith(ending) and len(line) < 80
 
 
-@pytest.mark.parametrize("leave", [Leave.YES, Leave.MOSTLY])
+@pytest.mark.parametrize("leave", [PowerOffAnswer.YES, PowerOffAnswer.MOSTLY])
 def test_the_advice_mentions_diskless_machines(monkeypatch, leave):
     def decide(self, records):
         self.relies_on_diskless = True
@@ -81,7 +85,7 @@ def test_why_says_what_is_missing_before_this_machine_may_go(monkeypatch):
 
 
 def test_a_run_needs_its_caller(monkeypatch):
-    monkeypatch.setattr(Departure, "decide", lambda self, records: Leave.YES)
+    monkeypatch.setattr(Departure, "decide", lambda self, records: PowerOffAnswer.YES)
     client = start(OfflineComrade(), "run true", tty="2")
     assert client.answer.progress[-1].endswith(MUST_STAY)
 

@@ -8,8 +8,8 @@ from records.ended import Ended, Lack, Void
 from records.needs import File, Needs
 from records.record import NewTask, Phase
 from records.submitter import CATALOG_NAME, Submitter
-from tests.support.offline_comrade import GIB, OfflineComrade, task
-from tests.support.sample_members import B, facts, process
+from tests.support.fakes.offline_comrade import GIB, OfflineComrade, task
+from tests.support.samples.sample_members import B, facts, process
 
 
 @pytest.fixture

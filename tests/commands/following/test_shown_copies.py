@@ -8,7 +8,7 @@ import pytest
 from records.ended import OUTRUN
 from records.record import Phase
 from tests.commands.following.test_fetches import shown, time_left
-from tests.support.offline_cluster import OfflineCluster
+from tests.support.fakes.offline_cluster import OfflineCluster
 
 
 @pytest.fixture

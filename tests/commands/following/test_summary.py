@@ -7,11 +7,11 @@ import pytest
 
 from commands.following import idleness
 from commands.following.summary import fitted
-from commands.port.bookmark import VERB, Saved, WaitPosition
+from commands.port.bookmark import VERB, SavedBookmark, WaitPosition
 from commands.port.columns import width_of
 from records.record import Phase
 from records.submitter import Submitter
-from tests.support.offline_cluster import OfflineCluster
+from tests.support.fakes.offline_cluster import OfflineCluster
 
 
 @pytest.fixture
@@ -71,13 +71,13 @@ def test_after_an_update_it_includes_the_earlier_tasks(cluster):
     cluster.finish("old1")
     (task,) = cluster.core.scheduler.unfinished
     place = WaitPosition([task.key], jobs=[task.label])
-    bookmark = Saved("map", {"name": "job", "count": 2}, place, []).encode()
+    bookmark = SavedBookmark("map", {"name": "job", "count": 2}, place, []).encode()
     client = start(cluster, f"{VERB} {bookmark}")
     assert finish(cluster, client, "old2") == "2 done: old1 1, old2 1"
 
 
 @pytest.mark.parametrize(
-    "news, excuse",
+    "news, idle_reason",
     [
         ({"paused": "on battery"}, "was paused"),
         ({"draining": True}, "was drained"),
@@ -85,13 +85,13 @@ def test_after_an_update_it_includes_the_earlier_tasks(cluster):
         ({"free_memory": 1}, "was busy with other work"),
     ],
 )
-def test_an_obstacle_is_named_although_it_has_gone(cluster, news, excuse):
+def test_an_obstacle_is_named_although_it_has_gone(cluster, news, idle_reason):
     cluster.report("old2", **news)
     cluster.add_job(2, memory=1024)
     client = start(cluster)
     cluster.finish("old1")
     cluster.report("old2", paused="", draining=False, memory=4096, free_memory=None)
-    assert finish(cluster, client, "old1") == "2 done: old1 2; old2 " + excuse
+    assert finish(cluster, client, "old1") == "2 done: old1 2; old2 " + idle_reason
 
 
 def test_a_missing_program_is_certain_only_while_the_job_lasts(cluster):
@@ -106,25 +106,27 @@ def test_a_missing_program_is_certain_only_while_the_job_lasts(cluster):
 
 
 @pytest.mark.parametrize(
-    "count, fetched, excuse",
+    "count, fetched, idle_reason",
     [
         (1, 0, "was not needed"),
         (2, 0, "would have finished later"),
         (2, 1000, "was still fetching"),
     ],
 )
-def test_a_suitable_machine_is_explained_too(cluster, count, fetched, excuse):
+def test_a_suitable_machine_is_explained_too(cluster, count, fetched, idle_reason):
     cluster.core.scheduler.is_outpaced = lambda p, **_: p.worker.name == "old2"
     cluster.report("old2", fetched=fetched)
     cluster.add_job(count)
-    assert finish(cluster, start(cluster), *["old1"] * count).endswith("old2 " + excuse)
+    assert finish(cluster, start(cluster), *["old1"] * count).endswith(
+        "old2 " + idle_reason
+    )
 
 
 def test_only_an_option_rules_a_machine_out(cluster):
     own = cluster.worker("old1").lasting_id
     cluster.add_job(1, submitter=Submitter(own, server="port 80"))
-    (excuse,) = idleness.excuses_now(cluster.core).values()
-    assert excuse.in_present == "idle: it cannot run it (it uses port 80 of old1)"
+    (idle_reason,) = idleness.idle_reasons_now(cluster.core).values()
+    assert idle_reason.in_present == "idle: it cannot run it (it uses port 80 of old1)"
     assert "old2 could not run it" in finish(cluster, start(cluster), "old1")
 
 
@@ -146,10 +148,10 @@ def test_excuses_are_shortened_before_a_name_is_left_out():
 @pytest.mark.parametrize("kinds", [1, 2, 4])
 def test_thirty_machines_are_accounted_for_in_one_line(stem, working, kinds):
     names = [f"{stem}{number}" for number in range(30)]
-    excuses = idleness.LATER, idleness.PAUSED, idleness.SPARE, idleness.FETCHING
+    idle_reasons = idleness.LATER, idleness.PAUSED, idleness.SPARE, idleness.FETCHING
     idle = {}
     for number, name in enumerate(names[working:]):
-        idle.setdefault(excuses[number % kinds], []).append(name)
+        idle.setdefault(idle_reasons[number % kinds], []).append(name)
     line = fitted("3000 done in 4m05s", dict.fromkeys(names[:working], 100), idle, 70)
     counted = re.findall(r"(?:[;,]| on) (\d+) ", line)
     assert width_of(line) <= 70

@@ -7,7 +7,7 @@ import pytest
 from commands.following.task_list import TaskList
 from records.checks import canonical
 from records.record import Phase, State
-from tests.support.offline_comrade import OfflineComrade
+from tests.support.fakes.offline_comrade import OfflineComrade
 
 WRITER = "b" * 16
 BYTES_PER_TASK = 400  # An unpacked record takes over 1,000.

@@ -11,11 +11,11 @@ import pytest
 
 from records.needs import Needs
 from records.record import NewTask, Phase
-from tests.support.distant_worker import unshare_command
+from tests.support.clusters.distant_worker import unshare_command
+from tests.support.clusters.nodes import Cluster, Member
+from tests.support.clusters.real_ghosts import GhostCluster
+from tests.support.fakes.offline_comrade import OfflineComrade
 from tests.support.helpers import PATIENCE_S, until
-from tests.support.nodes import Cluster, Member
-from tests.support.offline_comrade import OfflineComrade
-from tests.support.real_ghosts import GhostCluster
 from tests.support.tiers import extra
 
 CORES = {"LEORONIC_CORES": "4"}

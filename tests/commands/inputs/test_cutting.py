@@ -13,7 +13,7 @@ import pytest
 from commands.inputs import cutting
 from commands.inputs.cutting import CutRules, Cutter
 from tests.support import requires
-from tests.support.record_files import FORMATS
+from tests.support.samples.record_files import FORMATS
 
 AWKWARD = {
     "Windows": b"a,b\r\n1,2\r\n\r\n3,4\r\n",

@@ -9,7 +9,8 @@ from commands.bash.mentions import find_mentions
 from commands.inputs.outside_paths import OutsidePaths
 from leoronic.inputs.tree import Tree
 from records.submitter import Submitter
-from tests.support import git_cases, requires
+from tests.support import requires
+from tests.support.samples import git_cases
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 from commands.inputs import outside_versions
 from commands.inputs.outside_versions import (
-    Fate,
+    ChangeKind,
     SpelledPaths,
     SpellingCollector,
     changed_outside,
@@ -39,5 +39,5 @@ def test_equal_versions_are_stored_once_and_a_large_folder_is_reported(
     # The second add has no notes, like one of version 1.4, and is older than the files.
     changes, unchecked = changed_outside(site, [[str(data)], [now_us, 1], []])
     noted, unnoted = (each[str(data)] for each in changes)
-    assert [change[:2] for change in noted] == [(f"{data}/a", Fate.REWRITTEN)]
+    assert [change[:2] for change in noted] == [(f"{data}/a", ChangeKind.REWRITTEN)]
     assert (len(unnoted), unchecked) == (2, [str(data)])

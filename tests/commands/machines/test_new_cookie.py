@@ -11,10 +11,10 @@ from node import wire
 from node.config import cookie
 from node.errors import Misuse
 from node.links.keyring import Keyring, rank
+from tests.support.clusters.nodes import Member
+from tests.support.clusters.real_ghosts import Ghost
+from tests.support.fakes.link_pairs import ALICE, BOB, SECRET, Loop, Pair
 from tests.support.helpers import free_port, until
-from tests.support.link_pairs import ALICE, BOB, SECRET, Loop, Pair
-from tests.support.nodes import Member
-from tests.support.real_ghosts import Ghost
 
 CREATED = b"1-" + b"a" * 64
 
@@ -47,7 +47,7 @@ def meet(one, other):
     """Link two nodes and exchange their cookies; return whether they could link."""
     pair = Pair(one.ring.codec(ALICE, True), other.ring.codec(BOB, False))
     if pair.closed:
-        assert set(pair.closed.values()) == {net.End.WRONG_COOKIE}
+        assert set(pair.closed.values()) == {net.LinkEnd.WRONG_COOKIE}
         return False
     for node in (one, other):
         node.sent.clear()

@@ -10,10 +10,10 @@ import pytest
 from commands.machines.nodes import HEADINGS
 from commands.port.columns import width_of
 from commands.tasks.doctor import findings
+from tests.support.clusters.nodes import Cluster, await_component
+from tests.support.clusters.real_ghosts import GhostCluster
+from tests.support.fakes.offline_comrade import OfflineComrade
 from tests.support.helpers import PATIENCE_S, until
-from tests.support.nodes import Cluster, await_component
-from tests.support.offline_comrade import OfflineComrade
-from tests.support.real_ghosts import GhostCluster
 
 
 @pytest.fixture
@@ -217,14 +217,14 @@ def test_an_address_that_a_comrade_has_left_is_not_dialled_for_ever():
         for node in cluster.nodes:
             node.stop()
         # Each round of dials includes this peer, which never answers.
-        witness = "127.0.0.48", cluster.port
-        here.env["LEORONIC_PEERS"] = witness[0]
+        recorder = "127.0.0.48", cluster.port
+        here.env["LEORONIC_PEERS"] = recorder[0]
         here.start()
         moved.address = moved.env["LEORONIC_ADDRESS"] = "127.0.0.49"
-        moved.env["LEORONIC_PEERS"] += " " + witness[0]
+        moved.env["LEORONIC_PEERS"] += " " + recorder[0]
         moved.start()
         await_component(cluster.nodes)
-        with listening(old) as left, listening(witness) as peer:
+        with listening(old) as left, listening(recorder) as peer:
             rounds = Counter()
             while min(rounds[here.address], rounds[moved.address]) < 2:
                 link, (source, _) = peer.accept()

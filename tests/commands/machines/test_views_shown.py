@@ -13,8 +13,8 @@ from records.ended import Ended, Lack, Void
 from records.needs import File, Needs, Workspace
 from records.record import NewTask
 from records.submitter import DIRECTORY_NAME, NODE, Submitter
-from tests.support.offline_comrade import OfflineComrade
-from tests.support.sample_members import B, facts, process
+from tests.support.fakes.offline_comrade import OfflineComrade
+from tests.support.samples.sample_members import B, facts, process
 
 SYSTEM = "Debian 12 on x86_64"
 OBSTACLES = [

@@ -2,7 +2,7 @@
 
 from cluster.scheduling.capacity import Refusal
 from commands.pool import pool_status
-from tests.support.offline_comrade import OfflineComrade
+from tests.support.fakes.offline_comrade import OfflineComrade
 
 
 def test_a_worker_gives_way_only_to_a_task_that_could_take_its_place():

@@ -9,9 +9,9 @@ from contextlib import closing
 import pytest
 
 from commands.port.channel import WholeParts
+from tests.support.clusters.nodes import Member
+from tests.support.clusters.real_ghosts import Ghost
 from tests.support.helpers import free_port, until
-from tests.support.nodes import Member
-from tests.support.real_ghosts import Ghost
 
 COMRADE, PROXY = "127.0.0.191", "127.0.0.192"
 CUT_AFTER_BYTES = 400_000  # within the second block of output

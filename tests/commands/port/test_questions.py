@@ -10,12 +10,12 @@ from hashlib import md5
 
 import pytest
 
+from tests.support.clusters.real_ghosts import GhostCluster
+from tests.support.fakes.offline_comrade import OfflineComrade
 from tests.support.helpers import CHECKOUT, copy_program, until
-from tests.support.offline_comrade import OfflineComrade
-from tests.support.real_ghosts import GhostCluster
-from tests.support.releases import checkout
 from tests.support.slicing import slices
-from tests.support.updates import edit
+from tests.support.versions.releases import checkout
+from tests.support.versions.updates import edit
 
 
 def asking(question, **head):

@@ -2,13 +2,13 @@
 
 import pytest
 
+from commands.manual.help import public_verbs
 from commands.port import usage
 from commands.port.respelling import Respeller, Stdout
-from commands.programs.help import public_verbs
 from commands.verbs import ALIASES, NAMES
 from node import advice
+from tests.support.fakes.offline_comrade import OfflineComrade
 from tests.support.helpers import CHECKOUT
-from tests.support.offline_comrade import OfflineComrade
 from tests.support.shells import FakeControl, ask, bash, environment, terminal
 
 SPELLINGS = ["leoronic_", "leoronic ", "bash ~/leoronic/leoronic "]

@@ -12,8 +12,8 @@ from commands.adding import fields
 from commands.seven_fields import task_files
 from node.workspace.copy_names import renames
 from records.needs import Needs
+from tests.support.fakes.offline_comrade import OfflineComrade, task
 from tests.support.helpers import cpu_s
-from tests.support.offline_comrade import OfflineComrade, task
 
 
 @pytest.fixture

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.offline_comrade import OfflineComrade
+from tests.support.fakes.offline_comrade import OfflineComrade
 
 FIELDS = "Memory|Cores|Storage|Concurrency|Conditions|Files|Commands"
 ROW = "1K|1|0|true|||date"

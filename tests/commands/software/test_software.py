@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from commands.software.called import Called
+from commands.software.called import CalledPrograms
 from commands.software.exported import travelling
 from node.running.environment import not_found_in
 from node.software import probing, system
@@ -42,7 +42,7 @@ from tests.support.helpers import until
     ],
 )
 def test_the_programs_that_a_line_calls_are_found(line, expected):
-    called = Called(line, {"CC": "clang", "TWO": "gcc -O2"})
+    called = CalledPrograms(line, {"CC": "clang", "TWO": "gcc -O2"})
     assert [
         name + "!" * sure for name, sure in called.names.items()
     ] == expected.split()

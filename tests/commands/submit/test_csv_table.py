@@ -12,7 +12,7 @@ from commands.port.errors import UsageError
 from commands.submit.braces import check_keys
 from commands.submit.csv_table import NO_SEPARATOR, TableSpec, read_table
 from node.text import TextError
-from tests.support.distant_worker import distant_cluster
+from tests.support.clusters.distant_worker import distant_cluster
 
 
 def read(saved, keys="", encoding="utf-8", **options):

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from tests.support.nodes import Cluster, until
+from tests.support.clusters.nodes import Cluster, until
 
 
 @pytest.fixture

@@ -12,9 +12,9 @@ import subprocess
 import pytest
 
 from node.workspace.snapshot import BATCH_BYTES_MIN
-from tests.support.ghost_member import Ghost
+from tests.support.clusters.ghost_member import Ghost
+from tests.support.clusters.nodes import Cluster
 from tests.support.helpers import copy_program, until
-from tests.support.nodes import Cluster
 
 pytestmark = pytest.mark.medium
 HOLD = """

@@ -1,7 +1,7 @@
 """map --max-args and --halt on real nodes."""
 
 from records.ways import Way
-from tests.support.every_way import in_ways
+from tests.support.clusters.every_way import in_ways
 
 
 def test_a_task_gets_the_files_of_all_its_values(caller):

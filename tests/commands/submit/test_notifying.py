@@ -8,9 +8,9 @@ import subprocess
 import pytest
 
 from node.links.services import PilotAccess, Service
-from tests.support.ghost_member import Ghost
+from tests.support.clusters.ghost_member import Ghost
+from tests.support.clusters.nodes import Cluster, await_component
 from tests.support.helpers import until
-from tests.support.nodes import Cluster, await_component
 
 pytestmark = pytest.mark.medium
 TELL = 'echo $LEORONIC_JOB $LEORONIC_DONE $LEORONIC_FAILED $(ls) >>"$TOLD"'

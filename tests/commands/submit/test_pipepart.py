@@ -2,9 +2,9 @@
 
 from records.digests import is_in_place
 from records.ways import Way
-from tests.support.every_way import in_ways
+from tests.support.clusters.every_way import in_ways
 from tests.support.helpers import until
-from tests.support.record_files import FORMATS
+from tests.support.samples.record_files import FORMATS
 
 LINES = b"".join(b"%d\r\n" % number for number in range(40_000)) + b"no newline"
 

@@ -6,9 +6,9 @@ import subprocess
 
 import pytest
 
+from tests.support.clusters.nodes import Cluster, await_component, until
+from tests.support.clusters.real_ghosts import GhostCluster
 from tests.support.helpers import PATIENCE_S, copy_program
-from tests.support.nodes import Cluster, await_component, until
-from tests.support.real_ghosts import GhostCluster
 
 
 @pytest.fixture(scope="module")

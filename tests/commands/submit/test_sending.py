@@ -9,8 +9,8 @@ import subprocess
 
 import pytest
 
-from tests.support.distant_worker import distant_cluster
-from tests.support.nodes import until
+from tests.support.clusters.distant_worker import distant_cluster
+from tests.support.clusters.nodes import until
 
 pytestmark = pytest.mark.medium
 

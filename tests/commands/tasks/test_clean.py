@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.offline_comrade import with_each_state
+from tests.support.fakes.offline_comrade import with_each_state
 
 
 @pytest.fixture

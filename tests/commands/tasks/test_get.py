@@ -10,10 +10,10 @@ import pytest
 from node.links import streams
 from node.transfer.fetching import COMING_MAX, STALL_S
 from node.workspace.copy_names import renames, unique_name
-from tests.support.ghost_member import Ghost
+from tests.support.clusters.ghost_member import Ghost
+from tests.support.clusters.nodes import Cluster
 from tests.support.helpers import PATIENCE_S, until
-from tests.support.nodes import Cluster
-from tests.support.sample_trees import fill, tree
+from tests.support.samples.sample_trees import fill, tree
 
 MIB = 1 << 20
 

@@ -5,7 +5,7 @@ import pytest
 from commands.following.printing import POLL_MAX_S
 from records.checks import canonical
 from records.record import Phase
-from tests.support.offline_comrade import OfflineComrade, with_each_state
+from tests.support.fakes.offline_comrade import OfflineComrade, with_each_state
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 
 import conditions
 from commands.tasks.get_queue import FIELDS, HEADINGS
-from tests.support.offline_comrade import with_each_state
+from tests.support.fakes.offline_comrade import with_each_state
 
 
 @pytest.fixture

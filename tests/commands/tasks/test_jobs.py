@@ -11,8 +11,8 @@ from commands.port.columns import width_of
 from commands.tasks.doctor import health_of_core
 from records.checks import canonical
 from records.record import Phase
-from tests.support.offline_comrade import OfflineComrade
-from tests.support.sample_members import facts
+from tests.support.fakes.offline_comrade import OfflineComrade
+from tests.support.samples.sample_members import facts
 
 WRITER = "b" * 16
 DIGEST = "d" * 64

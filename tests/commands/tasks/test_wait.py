@@ -8,8 +8,8 @@ from cluster.contents.due_results import Delivery
 from records.checks import canonical
 from records.needs import Needs, Workspace
 from records.record import NewTask, Phase
+from tests.support.fakes.offline_comrade import OfflineComrade, task, with_each_state
 from tests.support.helpers import cpu_s
-from tests.support.offline_comrade import OfflineComrade, task, with_each_state
 
 
 @pytest.fixture

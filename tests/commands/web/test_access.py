@@ -15,9 +15,9 @@ import pytest
 from commands.web import access, socket_owner
 from node.update.replacing import with_marked_lines
 from tests.support.browser import request
+from tests.support.clusters.nodes import Member, of_user
 from tests.support.helpers import copy_program, processes_of, until
-from tests.support.nodes import Member, of_user
-from tests.support.releases import checkout
+from tests.support.versions.releases import checkout
 
 pytestmark = pytest.mark.medium
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs other accounts")

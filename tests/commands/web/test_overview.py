@@ -6,7 +6,7 @@ from commands.web.job_colours import COLOURS, Palette
 from records.ended import Ended
 from records.needs import Needs
 from records.record import NewTask
-from tests.support.offline_comrade import OfflineComrade
+from tests.support.fakes.offline_comrade import OfflineComrade
 
 
 def add(comrade, job, owner="me@old1"):

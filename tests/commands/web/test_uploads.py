@@ -11,9 +11,9 @@ import pytest
 
 from tests.support import requires
 from tests.support.browser import request
-from tests.support.distant_worker import unshare_command
+from tests.support.clusters.distant_worker import unshare_command
+from tests.support.clusters.nodes import Member
 from tests.support.helpers import PATIENCE_S, until
-from tests.support.nodes import Member
 
 pytestmark = pytest.mark.medium
 CHUNKED = "Transfer-Encoding: chunked"

@@ -15,8 +15,8 @@ import pytest
 
 from commands.web.access import new_ticket
 from tests.support.browser import Browser, request
+from tests.support.clusters.nodes import Cluster, Member, until
 from tests.support.figures import within
-from tests.support.nodes import Cluster, Member, until
 
 # Elements that stick out of the screen, and words that are spread over two lines.
 LAYOUT_FAULTS = r"""

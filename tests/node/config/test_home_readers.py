@@ -9,9 +9,9 @@ import pytest
 
 from leoronic.control import _state_directories
 from node.config.node_settings import _path
+from tests.support.clusters.nodes import Cluster
 from tests.support.helpers import CHECKOUT
-from tests.support.nodes import Cluster
-from tests.support.pool_scripts import run
+from tests.support.pools.pool_scripts import run
 
 ACCOUNT = pwd.getpwuid(os.getuid())
 USER = "~" + ACCOUNT.pw_name

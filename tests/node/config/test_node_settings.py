@@ -12,9 +12,9 @@ import pytest
 from node.config import cookie, homes, node_settings
 from node.errors import Misuse
 from tests.support import requires
+from tests.support.clusters.nodes import Member, await_component
 from tests.support.helpers import until
-from tests.support.netlab import lab
-from tests.support.nodes import Member, await_component
+from tests.support.machines.netlab import lab
 
 __all__ = ["lab"]
 

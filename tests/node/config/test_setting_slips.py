@@ -7,8 +7,8 @@ import pytest
 from node import program
 from node.config import setting_slips
 from node.config.setting_slips import NAMES, NOT_SETTINGS
+from tests.support.clusters.real_ghosts import GhostCluster
 from tests.support.helpers import CHECKOUT
-from tests.support.real_ghosts import GhostCluster
 
 
 def notices(home="", **given):
@@ -43,7 +43,7 @@ def test_no_variable_that_the_program_or_its_manual_names_is_reported():
     named = set(re.findall(rb"\bLEORONIC_([A-Z][A-Z_]*)", b"\n".join(texts)))
     assert notices(**{name.decode(): "1" for name in named}) == []
     assert set(NAMES) <= set(map(bytes.decode, named))
-    autostart = (CHECKOUT / "commands/programs/autostart.bash").read_text()
+    autostart = (CHECKOUT / "commands/setup/autostart.bash").read_text()
     assert "NOT_SETTINGS=' %s '" % " ".join(NOT_SETTINGS) in autostart
 
 

@@ -16,8 +16,8 @@ from node.contents.manifest import (
 )
 from node.workspace.layout import Layout
 from node.workspace.loading import load_manifest
-from tests.support.releases import checkout
-from tests.support.round_trips import Ended, RoundTrips, tree, write
+from tests.support.fakes.round_trips import Ended, RoundTrips, tree, write
+from tests.support.versions.releases import checkout
 
 DIGEST = "0" * 64
 

@@ -7,7 +7,7 @@ import pytest
 
 from node.delivery import staging
 from tests.support import requires
-from tests.support.round_trips import RoundTrips, write
+from tests.support.fakes.round_trips import RoundTrips, write
 
 PRIVATE_GROUP, STRANGER = 54321, 54322
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for other groups")

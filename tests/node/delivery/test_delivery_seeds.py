@@ -42,8 +42,8 @@ from node.contents.manifest import (
 )
 from node.delivery import staging
 from node.delivery.journal import Journal
-from tests.support.exfat import ignoring_case
-from tests.support.round_trips import Ended, RoundTrips, tree, write
+from tests.support.fakes.round_trips import Ended, RoundTrips, tree, write
+from tests.support.faults.exfat import ignoring_case
 from tests.support.tiers import seed_tiers
 
 SEEDS = int(os.environ.get("LEORONIC_SIM_SEEDS", "60"))

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from node.workspace import inodes, workspace
-from tests.support.round_trips import RoundTrips, tree, write
+from tests.support.fakes.round_trips import RoundTrips, tree, write
 
 KEPT = ["the other hard links of a keep the old contents"]
 

@@ -16,9 +16,9 @@ import pytest
 from node.delivery import in_place, writers
 from node.delivery.tar_reader import SENT, Unpacker
 from node.delivery.tar_writer import pack_file
-from node.view.kept_versions import KeptVersions
+from node.view.caller.kept_versions import KeptVersions
+from tests.support.fakes.round_trips import RoundTrips, tree, write
 from tests.support.helpers import CHECKOUT
-from tests.support.round_trips import RoundTrips, tree, write
 
 WE = writers._who(str(os.getpid()))
 STAYS = f"f is open for writing in {WE}; the result is in f.1"
@@ -170,7 +170,7 @@ def test_a_writer_that_proc_hides_keeps_its_file(machine, home, monkeypatch):
 def test_mode_and_time_arrive_and_waiting_tasks_keep_their_version(
     machine, home, monkeypatch
 ):
-    monkeypatch.setattr("node.view.kept_versions.FREE_BYTES_MIN", 0)
+    monkeypatch.setattr("node.view.caller.kept_versions.FREE_BYTES_MIN", 0)
     machine.home.kept = KeptVersions(str(machine.state))
     with open(home / "f", "a") as log:
         machine.trip("echo >>f; touch -d @1000 f; chmod 400 f", "f", has_others=True)

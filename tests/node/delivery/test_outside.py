@@ -19,13 +19,13 @@ from node.contents.manifest import (
     Reach,
 )
 from node.delivery.delivery import Deliveries, DeliveryRequest, DeliveryStatus
-from node.delivery.directory_thread import Batched, run_batch
+from node.delivery.directory_thread import BatchedDelivery, run_batch
 from node.view import entries
 from node.view.directory_index import DirectoryIndex, Scope
-from node.view.outside_files import OutsideFiles
-from node.view.outside_writes import OutsideWrites
+from node.view.writes.outside_files import OutsideFiles
+from node.view.writes.outside_writes import OutsideWrites
 from node.workspace.earlier_results import ResultLocation, _read
-from tests.support.round_trips import RoundTrips, tree, write
+from tests.support.fakes.round_trips import RoundTrips, tree, write
 
 OLD = ".leoronic_outside"
 in_both_formats = pytest.mark.parametrize("is_old", [False, True], ids=["5", "4"])
@@ -64,7 +64,7 @@ class Site(RoundTrips):
         contents = (len(data), digest_of(data)), (), self.index
         request = DeliveryRequest(str(self.directory), overwrite, *contents, (), origin)
         deliveries = Deliveries("", None, None, None, self.contents, self.home)
-        delivery = Batched("", deliveries._place(request, data))
+        delivery = BatchedDelivery("", deliveries._place(request, data))
         run_batch([delivery])
         return delivery.outcome()
 

@@ -12,7 +12,7 @@ import pytest
 from node.contents.delivery_notes import DELIVERED, make_report, split_report
 from node.delivery import staging, syncing
 from node.delivery.staging import ContentUnavailable
-from tests.support.round_trips import RoundTrips, next_tick, tree, write
+from tests.support.fakes.round_trips import RoundTrips, next_tick, tree, write
 
 
 @pytest.fixture

@@ -12,8 +12,9 @@ from pathlib import Path
 import pytest
 
 from node.delivery import staging
-from tests.support import git_cases, requires
-from tests.support.round_trips import RoundTrips, next_tick, tree, write
+from tests.support import requires
+from tests.support.fakes.round_trips import RoundTrips, next_tick, tree, write
+from tests.support.samples import git_cases
 
 COMMIT = "echo 2 >a; git commit -qam two && git gc -q"
 LEFT = "the repository .git was left as it is: "

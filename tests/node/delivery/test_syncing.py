@@ -5,10 +5,10 @@ import os
 
 import pytest
 
-from node.delivery.directory_thread import Batched, run_batch
+from node.delivery.directory_thread import BatchedDelivery, run_batch
 from node.delivery.placing import ResultPlacement
 from node.delivery.staging import Staging
-from tests.support.round_trips import RoundTrips, tree, write
+from tests.support.fakes.round_trips import RoundTrips, tree, write
 
 
 def batched(machine, line, *paths, **origin):
@@ -21,7 +21,7 @@ def batched(machine, line, *paths, **origin):
         machine.run(machine.add(*paths, **origin), line),
         str(machine.directory),
     )
-    return Batched(ended.origin.run, steps())
+    return BatchedDelivery(ended.origin.run, steps())
 
 
 def test_contents_are_synced_before_their_names_and_each_folder_once(

@@ -14,9 +14,9 @@ from node.delivery.tar_reader import SENT, Unpacker
 from node.delivery.tar_writer import COLLECTED, pack_directory, pack_file
 from node.disk import PIECE_BYTES
 from tests.support import requires
+from tests.support.fakes.round_trips import write
 from tests.support.helpers import CHECKOUT
-from tests.support.round_trips import write
-from tests.support.sample_trees import fill, tree
+from tests.support.samples.sample_trees import fill, tree
 
 UNPROTECTED = Protected("/no/program", "/no/state", [])
 

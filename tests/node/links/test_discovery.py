@@ -19,8 +19,8 @@ from node.links.beacons import ALSO_HERE, HERE, WHO, Beacons, bound
 from node.links.discovery import Links
 from node.links.keyring import Keyring
 from node.tls.cookie_keys import CookieKey, key_of
+from tests.support.fakes.link_pairs import PASSPHRASE, SECRET, Loop
 from tests.support.helpers import Told, free_port
-from tests.support.link_pairs import PASSPHRASE, SECRET, Loop
 
 PORT = 7117
 REAL_S = 20.0  # the limit of one wait, in real time
@@ -219,8 +219,8 @@ def test_a_node_of_another_version_that_misses_a_dial_is_not_reported_again(lan)
     a = lan.peer(1, "a")
     for how in ("wrong_version", "silent", "wrong_version", "eof"):
         dial = Dial("127.0.0.2", [])
-        dial.ended, dial.how = wire.End[how.upper()], how
-        dial.why, dial.mismatch = wire.Why("it is " + how, "update"), None
+        dial.ended, dial.how = wire.LinkEnd[how.upper()], how
+        dial.why, dial.mismatch = wire.LinkProblem("it is " + how, "update"), None
         a.links.on_ended(dial)
     assert a.notices == ["127.0.0.2: it is wrong_version; update"]
     assert a.links.health()["strange"] == {

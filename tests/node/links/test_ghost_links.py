@@ -25,7 +25,7 @@ class Ghost:
         self.streams.handlers.update(
             content=self.serve, chunks=self.serve, secret=self.serve
         )
-        self.detours = ghost_links.Detours(
+        self.direct_links = ghost_links.DirectLinks(
             self.streams,
             net.PeerHello(self.name, self.name),
             lambda me, is_client: net.Codec(cookie, me, is_client),
@@ -72,7 +72,7 @@ def is_open(port):
 
 def test_a_direct_link_carries_contents_and_nothing_else():
     async def scenario(a, b):
-        with closing(await a.detours.open(b.name)) as link:
+        with closing(await a.direct_links.open(b.name)) as link:
             a.other = b.other = None  # Nothing may take the ordinary route now.
             data = await link.streams.open(b.name, "content", 30).read_all()
             other = link.streams.open(b.name, "secret", 30)
@@ -84,7 +84,7 @@ def test_a_direct_link_carries_contents_and_nothing_else():
 @pytest.mark.medium
 def test_a_ghost_with_another_cookie_gets_no_link():
     async def scenario(a, b):
-        await a.detours.open(b.name)
+        await a.direct_links.open(b.name)
 
     assert "no direct link" in str(play(scenario, other_cookie="x" * 40))
 

@@ -5,7 +5,7 @@ import pytest
 from node.futures import spawn
 from node.links import streams
 from node.links.streams import WINDOW_BYTES_MAX
-from tests.support.stream_network import PATIENCE_S, Net
+from tests.support.fakes.stream_network import PATIENCE_S, Net
 
 DATA = bytes(range(256)) * 4096 * 3  # 3 MiB
 

@@ -6,10 +6,10 @@ import subprocess
 
 import pytest
 
+from node.kernel.processes import read_process
 from node.running.consumers import BUSY_CPU_S, IDLE_S, TOTAL_S_MIN, Consumers
-from node.running.processes import read_process
+from tests.support.clusters.nodes import Member, at_once
 from tests.support.helpers import copy_program, processes_of, until
-from tests.support.nodes import Member, at_once
 
 SLOW = "{ sleep 3; cat; }"  # longer than any other process may continue
 

@@ -7,8 +7,8 @@ import pytest
 from node.loop import Loop, clock
 from node.running.inhibitor import POLKIT_FOLDERS, Inhibitor
 from node.software.system import user_name
+from tests.support.clusters.real_ghosts import GhostCluster
 from tests.support.helpers import is_alive, until
-from tests.support.real_ghosts import GhostCluster
 
 SCRIPT = """#!/bin/sh
 echo $$ >>"$0.calls"

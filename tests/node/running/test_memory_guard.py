@@ -2,9 +2,10 @@
 
 import sys
 
-from node.running import memory_guard, resources
+from node.kernel import resources
+from node.running import memory_guard
 from records.ended import OUT_OF_MEMORY
-from tests.support.sandbox_box import box  # noqa: F401
+from tests.support.fakes.sandbox_box import box  # noqa: F401
 
 HOG = (
     "import time; a = b'x' * (80 << 20); open('big', 'w').write('1\\n'); time.sleep(99)"

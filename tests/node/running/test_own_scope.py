@@ -4,7 +4,8 @@ import os
 
 import pytest
 
-from node.running import own_scope, resources
+from node.kernel import resources
+from node.running import own_scope
 
 USER = "/user.slice/user-1000.slice"
 APPS = USER + "/user@1000.service/app.slice"

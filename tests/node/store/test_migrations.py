@@ -25,10 +25,10 @@ from node.state import database
 from node.store import Store, migrations
 from node.version import FORMAT
 from records.encoding import decode, text_of
+from tests.support.clusters.nodes import Member
 from tests.support.helpers import until
-from tests.support.nodes import Member
-from tests.support.released_state import INPUT, fill
-from tests.support.releases import SINCE_1_2, checkout
+from tests.support.versions.released_state import INPUT, fill
+from tests.support.versions.releases import SINCE_1_2, checkout
 
 # `start` in this file supplies the last step: a kill just after the migration.
 MIGRATING = {migrations.__file__, format1_import.__file__, disk.__file__, __file__}

@@ -196,13 +196,17 @@ def test_inputs_of_unfinished_tasks_stay_even_if_an_equal_content_is_released(
 ):
     """For example, a task prints exactly what another one needs as its input."""
     store, queue = node.store, Queue(lambda *_: None)
-    files, stock = store.contents.held, Told()
+    files, local_contents = store.contents.held, Told()
 
     def needed():
         waiting = queue.records.live.values()
         return {file.digest for task in waiting for file in task.needs.files}
 
-    store.follow(SimpleNamespace(queue=queue, stock=stock, needed_contents=needed))
+    store.follow(
+        SimpleNamespace(
+            queue=queue, local_contents=local_contents, needed_contents=needed
+        )
+    )
     digests = [put(store, text) for text in (LARGE, b"old", b"new")]
     for age, digest in enumerate(digests):
         key = "%d-%s" % (age + 1, "0123456789abcdef")
@@ -231,8 +235,8 @@ def test_inputs_of_unfinished_tasks_stay_even_if_an_equal_content_is_released(
     with pytest.raises(OSError, match="No space left"):
         store.contents.keep([], 9)
     assert set(files) == {digests[0]} == set(os.listdir(store.contents.path("")))
-    node.until(lambda: len(stock.of("on_dropped")) == 2)
-    assert stock.of("on_dropped") == [(digests[1],), (digests[2],)]
+    node.until(lambda: len(local_contents.of("on_dropped")) == 2)
+    assert local_contents.of("on_dropped") == [(digests[1],), (digests[2],)]
 
 
 def test_a_start_deletes_files_that_no_task_names(home):

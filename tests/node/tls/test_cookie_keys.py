@@ -7,8 +7,8 @@ from hashlib import pbkdf2_hmac
 import pytest
 
 from node.tls.cookie_keys import key_of
-from tests.support.link_pairs import PASSPHRASE, SECRET, Pair, client, server
-from tests.support.releases import V1_2, checkout
+from tests.support.fakes.link_pairs import PASSPHRASE, SECRET, Pair, client, server
+from tests.support.versions.releases import V1_2, checkout
 
 
 def test_a_cookie_that_a_node_created_is_not_stretched():

@@ -5,11 +5,11 @@ import sys
 
 import pytest
 
+from tests.support.clusters.nodes import Cluster, Member
+from tests.support.clusters.real_ghosts import GhostCluster
+from tests.support.fakes.link_pairs import PASSPHRASE
 from tests.support.helpers import CHECKOUT, until
 from tests.support.interpreters import find_python, python_without_ssl
-from tests.support.link_pairs import PASSPHRASE
-from tests.support.nodes import Cluster, Member
-from tests.support.real_ghosts import GhostCluster
 
 SHOW = "echo ${OPENSSL_CONF-unset}"
 # With these, OpenSSL would refuse both TLS 1.3 and our certificate.

@@ -7,8 +7,8 @@ import pytest
 from node import wire
 from node.tls import certificate, tls_session
 from node.tls.cookie_keys import key_of
-from node.wire import Closed, End
-from tests.support.link_pairs import (
+from node.wire import Closed, LinkEnd
+from tests.support.fakes.link_pairs import (
     PROOF_MESSAGES,
     SECRET,
     Pair,
@@ -110,7 +110,7 @@ def test_a_peer_with_the_cookie_cannot_weaken_tls(monkeypatch, how, is_client):
     weakened(monkeypatch, how, is_client)
     pair = Pair(client(), server())
     honest = int(is_client)
-    assert pair.closed[honest] is End.NO_TLS and not pair.ends[honest].is_up
+    assert pair.closed[honest] is LinkEnd.NO_TLS and not pair.ends[honest].is_up
 
 
 @pytest.mark.parametrize("date", [b"800101000000Z", b"490101000000Z"])

@@ -6,9 +6,9 @@ import signal
 import pytest
 
 from node.contents.content_store import digest_of
+from tests.support.clusters.nodes import await_equal
+from tests.support.clusters.real_ghosts import GhostCluster
 from tests.support.helpers import until
-from tests.support.nodes import await_equal
-from tests.support.real_ghosts import GhostCluster
 
 
 @pytest.mark.slow

@@ -11,7 +11,7 @@ from node.futures import spawn
 from node.store import Store
 from node.transfer import packing, serving
 from node.transfer.fetching import AGAIN_S, BATCH_MAX, Transfers
-from tests.support.stream_network import Net, Node
+from tests.support.fakes.stream_network import Net, Node
 
 MIB = 1 << 20
 
@@ -24,7 +24,7 @@ class NodeWithStore(Node):
         self.store = Store(str(home), net)
         self.store.open()
         self.contents = self.store.contents
-        self.stock, self.failed, self.sent = self, [], []
+        self.local_contents, self.failed, self.sent = self, [], []
         self.base = ""
         self.transfers = Transfers(net, self.streams, self.store, self, self)
 

@@ -11,7 +11,7 @@ import pytest
 from node.update import UpdateError
 from node.update.replacing import replace
 from tests.support.helpers import CHECKOUT
-from tests.support.updates import (
+from tests.support.versions.updates import (
     KILLER,
     archive_of,
     files_of,

@@ -5,7 +5,7 @@ import ctypes
 import pytest
 
 from leoronic.on_node import system_calls
-from node.view import renaming
+from node.kernel import rename_filter
 
 X86_64, I386, ARM, ARM64 = 0xC000003E, 0x40000003, 0x40000028, 0xC00000B7
 OTHER_NAMES = {"fstatat": ["newfstatat", "fstatat64"]}
@@ -40,15 +40,15 @@ def test_the_pool_monitors_the_right_calls(number_of, architecture):
     assert ours == theirs
 
 
-@pytest.mark.parametrize("architecture", renaming.CALLS, ids=hex)
+@pytest.mark.parametrize("architecture", rename_filter.CALLS, ids=hex)
 def test_a_view_hears_of_every_rename(number_of, architecture):
     plain, at, with_flags = (
         number_of(architecture, name) for name in ("rename", "renameat", "renameat2")
     )
-    assert renaming.CALLS[architecture] == (plain or at, at, with_flags)
+    assert rename_filter.CALLS[architecture] == (plain or at, at, with_flags)
 
 
 def test_a_view_knows_the_number_of_seccomp(number_of):
     families = (I386, X86_64), (ARM, ARM64)
     theirs = [tuple(number_of(each, "seccomp") for each in pair) for pair in families]
-    assert list(renaming.SECCOMP.values()) == theirs
+    assert list(rename_filter.SECCOMP.values()) == theirs

@@ -11,20 +11,20 @@ from unittest.mock import patch
 import pytest
 
 from leoronic.inputs.tree import Tree
-from node.contents import shelf
+from node.contents import cached_packs
 from node.contents.content_store import ContentStore
-from node.view import file_service, file_source, indexing
+from node.view.caller import file_service, file_source, indexing
+from node.view.caller.kept_versions import FetchNotes, KeptVersions
 from node.view.chunk_cache import ChunkCache
 from node.view.entries import CHUNK_BYTES
-from node.view.kept_versions import FetchNotes, KeptVersions
-from node.view.mirror import Mirror, Supply, Unanswered
 from node.view.packs.footprint import PAGE_BYTES, Footprint, span
 from node.view.packs.library import PackLibrary
 from node.view.packs.pack_file import parse_table
 from node.view.packs.sampling import Sampler
 from node.view.packs.usages import Usage
+from node.view.server.mirror import Mirror, MirrorSource, Unanswered
+from node.view.server.tracing import Tracing
 from node.view.trace_file import TraceFile
-from node.view.tracing import Tracing
 from node.view.view_frames import split_message
 
 SIZE = 9 * CHUNK_BYTES + 100
@@ -79,7 +79,7 @@ class Caller:
         on_answer(*split_message(answer))
 
     def mirror(self, packs):
-        supply = Supply(self.ask, self.source.scope, False)
+        supply = MirrorSource(self.ask, self.source.scope, False)
         for pack in packs:
             supply.packs.add_pack(self.contents.path(pack.digest))
         return Mirror(supply, ChunkCache(str(self.top / "worker")), (), {})
@@ -240,7 +240,9 @@ def test_only_the_latest_traces_and_those_of_unfinished_jobs_stay(caller):
     contents.needed = lambda: set(digests[:1])
     for number in range(6):
         digests += contents.keep_many([([b"%d" % number], 1)], is_fresh=False)
-        shelf.Shelf(caller.state, contents).note(shelf.TRACE, digests[-1:])
+        cached_packs.CachedPacks(caller.state, contents).note(
+            cached_packs.TRACE, digests[-1:]
+        )
     assert set(contents.held) == {digests[0], *digests[-2:]}
 
 

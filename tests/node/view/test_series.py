@@ -8,13 +8,14 @@ import pytest
 
 from leoronic.inputs.tree import Tree
 from node.remembered import Remembered
-from node.view import added_names, confirming, file_service, indexing, places
-from node.view.added_names import AddedNames
+from node.view import places
+from node.view.caller import added_names, confirming, file_service, indexing
+from node.view.caller.added_names import AddedNames
+from node.view.caller.file_source import FileSource, SourceSite
+from node.view.caller.kept_versions import FetchNotes, KeptVersions
 from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import pack_index, parse_index
-from node.view.file_source import FileSource, SourceSite
-from node.view.kept_versions import FetchNotes, KeptVersions
-from node.view.mirror import Mirror, Supply, Unanswered
+from node.view.server.mirror import Mirror, MirrorSource, Unanswered
 from node.view.view_frames import split_message
 
 TICK_S = 0.02
@@ -42,7 +43,7 @@ class Calls:
     def supply(self):
         index, notes = self.index(), (KeptVersions(self.state), FetchNotes(self.state))
         self.source = FileSource(index, SourceSite(None, [self.state], *notes, len))
-        supply = Supply(lambda r, then: then(*self.ask(r)), index.scope, False)
+        supply = MirrorSource(lambda r, then: then(*self.ask(r)), index.scope, False)
         supply.has_label = False
         supply.since_ns = self.since_ns = time.time_ns()
         return supply

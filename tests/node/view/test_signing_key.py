@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from node.view.indexing import KEY_BYTES, signing_key
+from node.view.caller.indexing import KEY_BYTES, signing_key
 
 
 @pytest.mark.parametrize("stored", [None, b"", b"cut", bytes(KEY_BYTES + 1)])

@@ -7,13 +7,14 @@ from collections import OrderedDict
 import pytest
 
 from leoronic.inputs.tree import Tree
-from node.view import entries, file_service, indexing
+from node.view import entries
+from node.view.caller import file_service, indexing
+from node.view.caller.file_source import FileSource, SourceSite
+from node.view.caller.kept_versions import FetchNotes, KeptVersions
 from node.view.chunk_cache import ChunkCache
-from node.view.file_source import FileSource, SourceSite
-from node.view.kept_versions import FetchNotes, KeptVersions
-from node.view.mirror import LOOKUPS_MAX, Mirror, Supply, Unanswered
+from node.view.server.mirror import LOOKUPS_MAX, Mirror, MirrorSource, Unanswered
+from node.view.server.tracing import Coverage
 from node.view.trace_file import TraceFile, write_trace
-from node.view.tracing import Coverage
 from node.view.view_frames import split_message
 
 COUNT = 1000
@@ -34,7 +35,7 @@ class HugeFolder:
         notes = KeptVersions(state), FetchNotes(state), lambda path: time.time_ns()
         self.source = FileSource(index, SourceSite(None, [state], *notes))
         self.since_ns, self.requests, self.scope = time.time_ns(), [], index.scope
-        supply = Supply(self.ask, index.scope, False)
+        supply = MirrorSource(self.ask, index.scope, False)
         self.mirror = Mirror(supply, ChunkCache(state), (), {})
 
     def ask(self, request, then):
@@ -85,7 +86,7 @@ def test_a_result_that_came_after_the_add_is_not_listed(huge):
 
 def test_the_target_of_a_link_with_a_credentials_name_is_withheld(huge):
     (huge.top / "id_rsa").symlink_to("7")
-    asker = file_service.Asker("", 0, False)
+    asker = file_service.Requester("", 0, False)
     assert huge.source.is_withheld(asker, f"{huge.top}/7", huge.row(7))
 
 

@@ -12,31 +12,32 @@ from types import SimpleNamespace
 import pytest
 
 from commands.inputs.choosing import GUESSED, InputRequest, choose_in_batches
-from commands.inputs.staged_inputs import store_staged
+from commands.pool.staged_inputs import store_staged
 from commands.port.remote_work import WorkSite
 from commands.software.survey import Shell
 from leoronic.inputs.call_files import FileReader
 from leoronic.inputs.file_choice import Reason
 from leoronic.inputs.handover import FILES as STAGED
 from leoronic.inputs.handover import LoadedPrograms
-from leoronic.pool.task_folder import Errand, write_description
+from leoronic.pool.task_folder import TaskRequest, write_description
 from node.contents.content_store import ContentStore
 from node.futures import spawn
 from node.loop import Loop
-from node.running.interfaces import Granted
+from node.running.interfaces import GrantedRun
 from node.runs.dummy_way import DummyWay
-from node.view import entries, file_service, indexing
+from node.view import entries
+from node.view.caller import file_service, indexing
+from node.view.caller.file_service import HOME
+from node.view.caller.file_source import FileSource, SourceSite
+from node.view.caller.kept_versions import FetchNotes, KeptVersions
 from node.view.chunk_cache import ChunkCache
-from node.view.directory_index import Outer, parse_index, read_index
-from node.view.file_service import HOME
-from node.view.file_source import FileSource, SourceSite
-from node.view.kept_versions import FetchNotes, KeptVersions
-from node.view.known_jobs import KnownJob
-from node.view.mirror import Mirror, Supply
-from node.view.upper_layers import complete_folders
+from node.view.directory_index import OuterScope, parse_index, read_index
+from node.view.server.mirror import Mirror, MirrorSource
 from node.view.view_frames import split_message
+from node.view.worker.known_jobs import KnownJob
+from node.view.writes.upper_layers import complete_folders
+from node.workspace.reusable_workspaces import ReusableWorkspaces
 from node.workspace.run_files import RunFiles
-from node.workspace.workspace_slots import WorkspaceSlots
 from records.ended import Lack
 from records.needs import Needs, Workspace
 from records.record import NO_HOME, Phase, Run
@@ -175,9 +176,11 @@ class Job:
             adder="me",
             home=NO_HOME,
         )
-        witness = SimpleNamespace(void=None, note=lambda *lack: lacks.append(lack))
+        recorder = SimpleNamespace(void=None, note=lambda *lack: lacks.append(lack))
         host = SimpleNamespace(job_of=job_of, find=find)
-        run = DummyWay(WorkspaceSlots(files, None), host, Granted(key, record), witness)
+        run = DummyWay(
+            ReusableWorkspaces(files, None), host, GrantedRun(key, record), recorder
+        )
 
         async def perform():
             task = await run.prepare()
@@ -318,7 +321,7 @@ def test_at_home_a_missed_file_is_supplied_as_it_was_at_the_add(home):
 @pytest.mark.parametrize("name, is_kept", [("work/.env", False), ("work/open", True)])
 def test_a_view_at_home_neither_caches_nor_traces_a_secret(home, name, is_kept):
     job, path = Job(home, "ls"), str(home / name)
-    supply = Supply(
+    supply = MirrorSource(
         lambda request, then: then(*job.ask(request, HOME)), job.index.scope, False
     )
     cache, row = ChunkCache(job.state), indexing.row_at(path)
@@ -332,7 +335,7 @@ def test_a_nested_job_is_filtered_by_the_machine_that_has_the_files(home):
     first, root = Job(home, "true").index, f"/proc/{os.getpid()}/root"
     job = Job(home, "ls", directory=f"{root}{home}/work")
     assert job.stored() == set()
-    outer = Outer(first.scope, first.signature, 0, first.scope.directory, "me")
+    outer = OuterScope(first.scope, first.signature, 0, first.scope.directory, "me")
     job.serve(job.index._replace(outer=outer))
     assert job.served(root=root) == set()
     job.serve(job.index._replace(outer=outer._replace(signature="another node's")))
@@ -354,8 +357,8 @@ def job_of_pool(home, send, strings):
     interest = FileReader().read(send, {"open"}, set(strings.split()), roots, False)
     interest.view.write(str(folder / STAGED))
     options = SimpleNamespace(chooses_python=True, name="")
-    errand = Errand(interest, frozenset(), "", ())
-    write_description(str(folder), errand, options, LoadedPrograms())
+    task_request = TaskRequest(interest, frozenset(), "", ())
+    write_description(str(folder), task_request, options, LoadedPrograms())
     return Job(home, "true", staged=str(folder))
 
 

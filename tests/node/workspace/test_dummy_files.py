@@ -7,8 +7,8 @@ from contextlib import closing
 
 import pytest
 
-from node import inotify
 from node.contents.manifest import Entry, Kind
+from node.kernel import inotify
 from node.workspace.dummy_files import EVERYTHING, DummyFiles
 
 SIZE, TIME_NS = 1 << 20, 1_500_000_000 * 10**9

@@ -6,13 +6,13 @@ import subprocess
 import pytest
 
 from node.contents.manifest import Entry, Kind, Manifest
-from node.view.upper_layers import DirectoryLayer
+from node.view.writes.upper_layers import DirectoryLayer
 from node.workspace import turns
 from node.workspace import workspace as workspaces
 from node.workspace.layout import Layout
 from node.workspace.result_index import EarlierResult, ResultIndex
+from tests.support.fakes.round_trips import RoundTrips, next_tick, tree, write
 from tests.support.helpers import calls_of
-from tests.support.round_trips import RoundTrips, next_tick, tree, write
 
 
 def results_of_a_map(count):

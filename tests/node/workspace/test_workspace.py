@@ -18,7 +18,7 @@ from node.workspace import workspace as workspaces
 from node.workspace.result_index import EarlierResult, ResultIndex
 from node.workspace.snapshot import Snapshot, store_file, stored_versions
 from records.needs import Needs, Workspace
-from tests.support.round_trips import RoundTrips, tree, write
+from tests.support.fakes.round_trips import RoundTrips, tree, write
 
 LARGE = "x" * LARGE_BYTES
 

@@ -6,9 +6,9 @@ import sys
 
 import pytest
 
+from tests.support.clusters.nodes import Cluster, until
 from tests.support.helpers import CHECKOUT, COOKIE
-from tests.support.nodes import Cluster, until
-from tests.support.pool_scripts import AS_TASKS, begin, run
+from tests.support.pools.pool_scripts import AS_TASKS, begin, run
 
 PILOT = "import sys; from roles import pilot; sys.exit(pilot.main(sys.argv[1:]))"
 

@@ -5,9 +5,9 @@ import signal
 
 import pytest
 
+from tests.support.clusters.nodes import Cluster, until
 from tests.support.helpers import PATIENCE_S
-from tests.support.nodes import Cluster, until
-from tests.support.pool_scripts import begin, run
+from tests.support.pools.pool_scripts import begin, run
 
 
 @pytest.fixture(scope="module")

@@ -1,0 +1,1 @@
+"""`leoronic help`, the man page and the generated pages of the manual."""

@@ -1,1 +1,0 @@
-"""Commands that run as programs of their own, and their bash parts."""

@@ -1,0 +1,87 @@
+"""Serving the remote functions that read a user's files, when another node asks.
+
+Every node has this, since a call made on a ghost's machine is carried out by its
+clairvoyant. It is kept apart so that an idle node loads none of the functions.
+"""
+
+from __future__ import annotations
+
+import time
+from functools import partial
+from typing import TYPE_CHECKING
+
+from node.links.services import Service
+from node.links.streams import Stream
+
+if TYPE_CHECKING:
+    from commands.port.role import Role
+    from net import Fields
+    from node.view.caller.kept_versions import Span
+
+
+def install(role: Role) -> None:
+    """Let other nodes run remote functions here. On the wire, `job` is their name."""
+
+    role.streams.handlers[Service.KEPT] = partial(_serve_kept, role)
+    role.streams.handlers[Service.INPUTS] = partial(_serve, role)
+    role.streams.handlers[Service.LONG_INPUTS] = partial(_serve_long, role)
+
+
+async def _serve(role: Role, stream: Stream, job: str) -> None:
+    from commands.inputs import (
+        caller_clock,
+        choosing,
+        directory_listing,
+        outside_versions,
+        seven_field_files,
+        versions_in_place,
+    )
+    from commands.port import remote_work
+    from commands.software import replaced, survey
+
+    functions = [
+        seven_field_files.store_files,
+        seven_field_files.existing_files,
+        caller_clock.seconds_until,
+        choosing.existing_paths,
+        directory_listing.changed_since_fetched,
+        directory_listing.project_above,
+        outside_versions.changed_outside,
+        replaced.replaced_programs,
+        survey.installed_programs,
+        versions_in_place.first_changed,
+        versions_in_place.has_version,
+    ]
+    function = {each.__name__: each for each in functions}[job]
+    request = await stream.read_all()
+    stream.end(await role.loop.in_thread(remote_work.perform, function, role, request))
+
+
+async def _serve_long(role: Role, stream: Stream, job: str) -> None:
+    from commands.inputs import choosing, file_pieces
+    from commands.pool import staged_inputs
+    from commands.port import remote_work
+
+    generators = (
+        choosing.choose_in_batches,
+        file_pieces.cut_file,
+        staged_inputs.store_staged,
+    )
+    function = {each.__name__: each for each in generators}[job]
+    lines = remote_work.perform_long(function, role, await stream.read_all())
+    await role.loop.in_thread(stream.send, lines)
+
+
+async def _serve_kept(
+    role: Role, stream: Stream, spans: list[Span] | None = None, before_ns: int = 0
+) -> Fields:
+    from node.view.caller.kept_versions import KeptVersions
+
+    kept = KeptVersions(role.config.home)
+    if spans is not None:
+        await role.loop.in_thread(kept.sweep, spans, before_ns)
+    return {
+        "has_any": await role.loop.in_thread(kept.has_any),
+        "lasting_id": role.core.executor.offer["lasting_id"],
+        "now_ns": time.time_ns(),
+    }

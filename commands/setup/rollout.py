@@ -1,0 +1,71 @@
+"""Send a version to every node of the running cluster, and collect what became of it.
+
+update_start.py distributes the version, and node/update/ restarts each node.
+"""
+
+from __future__ import annotations
+
+import tempfile
+import time
+from typing import Iterator, Mapping
+
+from commands.port.errors import CommandError
+from commands.setup import client
+from node.errors import words
+from node.update import UpdateError, pulse
+from records.compat import NamedTuple
+
+POLL_S = 0.5
+
+
+class NodeOutcome(NamedTuple):
+    """What one node did with a version."""
+
+    name: str
+    problem: str  # '' if it runs that version now
+    has_stopped: bool = True  # False if it refused the version and kept running
+    is_back: bool = True
+
+
+def roll_out(archive: bytes, return_s: float) -> Iterator[NodeOutcome]:
+    """Yield each node's outcome as it arrives. UpdateError: nothing was sent.
+
+    A node gets `return_s` from the last sign that it is trying the version.
+    """
+    config = {row["name"]: row["value"] for row in client.ask_rows("config", "--json")}
+    addresses = {row["name"]: row["address"] for row in client.present_nodes()}
+    with tempfile.TemporaryDirectory(prefix="leoronic-update-") as temporary:
+        try:
+            with open(f"{temporary}/archive", "wb") as file:
+                file.write(archive)
+        except OSError as error:
+            raise no_room(error) from None
+        nodes = client.ask_rows("update_start", f"{temporary}/archive")
+    for row in nodes:
+        if row["problem"]:
+            yield NodeOutcome(row["name"], row["problem"], has_stopped=False)
+    restarting = {row["ticket"]: row["name"] for row in nodes if not row["problem"]}
+    deadline = time.monotonic() + return_s
+    while restarting and time.monotonic() < deadline:
+        time.sleep(POLL_S)
+        for row in _statuses():
+            if row["ticket"] in restarting:
+                yield NodeOutcome(restarting.pop(row["ticket"]), row["problem"])
+        for ticket, name in restarting.items():
+            address, port = addresses.get(name), int(config["LEORONIC_PORT"])
+            if address and pulse.is_echoing(address, port, ticket):
+                deadline = time.monotonic() + return_s
+    for name in restarting.values():
+        yield NodeOutcome(name, "", is_back=False)
+
+
+def no_room(error: OSError) -> UpdateError:
+    """Return the error for a version that cannot be written to a temporary folder."""
+    return UpdateError(f"{tempfile.gettempdir()} cannot hold it: {words(error)}")
+
+
+def _statuses() -> list[Mapping[str, str]]:
+    try:
+        return client.ask_rows("update_status")
+    except CommandError:  # This machine's node is restarting.
+        return []

@@ -1,0 +1,26 @@
+"""Where the file systems of this machine come from."""
+
+from __future__ import annotations
+
+import os
+
+from leoronic.inputs.remote_mounts import unescaped
+from node.kernel.resources import read_kernel_file
+
+
+def boot_id() -> str:
+    """Return a text that differs between machines."""
+    return read_kernel_file("/proc/sys/kernel/random/boot_id").decode().strip()
+
+
+def mount_sources() -> dict[str, str]:
+    """Return, by mount point, texts that are equal where the same files are mounted."""
+    sources, machine = {}, boot_id()
+    for line in os.fsdecode(read_kernel_file("/proc/self/mountinfo")).splitlines():
+        first, _, second = line.partition(" - ")
+        device, root, point = first.split(" ")[2:5]
+        kind, source = second.split(" ")[:2]
+        is_remote = ":" in source or source.startswith("//")
+        where = source if is_remote else f"{machine} {device}"
+        sources[unescaped(point)] = f"{kind.rstrip('4')} {where} {root}"
+    return sources

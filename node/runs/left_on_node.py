@@ -1,0 +1,37 @@
+"""What a run leaves on its node, at paths that its job spells out. May block."""
+
+from __future__ import annotations
+
+import stat
+from typing import Mapping
+
+from node.contents.delivery_notes import listed
+from node.contents.filesystem import status_of
+from node.view.places import is_nodes
+
+
+class LeftOnNode:
+    """A look at some paths before a run, each with what a message calls its place."""
+
+    def __init__(self, places: Mapping[str, str]) -> None:
+        self.places = places
+        self._before = {path: _changed_ns(path) for path in places}
+
+    def notes(self, node: str) -> list[str]:
+        """After the run: say where it has written."""
+        looks = ((path, _changed_ns(path)) for path in self.places)
+        written = {
+            self.places[p] for p, now in looks if now not in (0, self._before[p])
+        }
+        note = f"what it wrote to {listed(sorted(written))} stays on {node}"
+        return [note] if written else []
+
+
+def _changed_ns(path: str) -> int:
+    """In /tmp, anything but a file with contents is a lock or scratch space."""
+    now = status_of(path)
+    if now is None or (
+        is_nodes(path) and not (stat.S_ISREG(now.st_mode) and now.st_size)
+    ):
+        return 0
+    return now.st_ctime_ns

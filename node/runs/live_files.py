@@ -1,0 +1,26 @@
+"""Where the files of a run are while it is in progress, whatever its way is."""
+
+from __future__ import annotations
+
+from typing import Sequence
+
+from node.view.directory_index import Scope
+from node.workspace.run_directory import RunDirectory
+from node.workspace.workspace import WorkspaceDirectory
+from records.compat import NamedTuple
+
+
+class OutsidePart(NamedTuple):
+    """The upper layer of a full view's root."""
+
+    workspace: WorkspaceDirectory
+    lower: str
+    scope: Scope
+
+
+class LiveFiles(NamedTuple):
+    """The files of a run that is in progress."""
+
+    directory: RunDirectory
+    lowers: Sequence[str] = ()  # of its view of the directory
+    outside: OutsidePart | None = None

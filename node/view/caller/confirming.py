@@ -1,0 +1,83 @@
+"""Confirming a mirror of the caller's machine for a later job, in one request.
+
+    stamps  by folder and name: what the kernel has looked up
+    listed  by folder: a hash of the names that it has listed
+    known   a time of the caller's clock, after which all of that was seen or confirmed
+
+The answer has the `changed` paths, and the `renewed` folders of the system, in which a
+name may have come or gone. Most lookups there find nothing, as in a search for headers
+or libraries, so the folder's time stands for those. Any other path is examined again.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from functools import lru_cache
+from typing import Iterable, Iterator, Mapping
+
+from node.disk import has_exact_times
+from node.view import entries, places
+from node.view.caller.file_source import FileSource, Requester
+from node.view.entries import Denied
+from node.view.view_frames import Head
+from records.checks import mapping
+
+TICK_NS = 2 * 10**9  # by which a folder's time may lag, on the coarsest disks
+
+
+def confirm(source: FileSource, asker: Requester, request: Head) -> Head:
+    """On the caller's machine: answer such a request. Blocks on the disk."""
+    known_ns, renewed = entries.whole(request["known"]) - TICK_NS, []
+    changed = list(_relisted(source, asker, mapping(request["listed"])))
+    is_exact = lru_cache(maxsize=None)(has_exact_times)
+    for given, seen in mapping(request["stamps"]).items():
+        folder, stamps = entries.parse_absolute(given), mapping(seen)
+        is_system, status = source.scope.is_system(folder), _status(folder)
+        is_old = status and status.st_ctime_ns < known_ns and is_exact(status.st_dev)
+        if is_system and not is_old:
+            renewed.append(folder)
+        names: Iterable[str] = stamps
+        # A stamp cannot be guessed, so only the absence of a name would tell anything.
+        if all(stamps.values()) or source.may_look_up(asker, folder, stamps):
+            names = _differing(folder, stamps, asker.since_ns)
+        changed += (places.child_of(folder, name) for name in names)
+    return {"changed": changed, "renewed": renewed}
+
+
+def _status(path: str) -> os.stat_result | None:
+    try:
+        return os.lstat(path)
+    except OSError:
+        return None
+
+
+def _differing(
+    folder: str, stamps: Mapping[str, object], since_ns: int
+) -> Iterator[str]:
+    prefix = places.child_of(folder, "")
+    for name, stamp in stamps.items():
+        now = _status(prefix + entries.parse_name(name))
+        if now is None:
+            is_same = not stamp
+        else:
+            times = now.st_mtime_ns, now.st_ctime_ns
+            is_same = stamp == entries.stamp(
+                now.st_mode, now.st_size, *times, now.st_ino
+            )
+            # What has changed since the add is judged when it is read.
+            is_same &= stat.S_ISDIR(now.st_mode) or not 0 < since_ns < now.st_ctime_ns
+        if not is_same:
+            yield name
+
+
+def _relisted(
+    source: FileSource, asker: Requester, listed: Mapping[str, object]
+) -> Iterator[str]:
+    for path, names in listed.items():
+        try:
+            now = source.listing(asker, entries.parse_absolute(path))
+            if names != entries.hash_of_names(now):
+                yield path
+        except Denied:
+            yield path

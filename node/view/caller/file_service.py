@@ -1,0 +1,266 @@
+"""The stream services through which workers read the caller's files.
+
+    view    the request is JSON; the answer is a line of JSON, and then bytes
+    chunks  `names` of chunks in this node's cache; the same kind of answer
+
+A chunk leaves the caller once (D18): a second worker is told which worker has it. Each
+passes it on to two others, so that no link carries it for a whole room.
+"""
+
+from __future__ import annotations
+
+import hmac
+import json
+import threading
+import time
+from collections import OrderedDict
+from typing import TYPE_CHECKING, Awaitable, Callable, Mapping, Sequence
+
+from node.links.streams import Stream
+from node.loop import Loop
+from node.view import entries
+from node.view.caller import indexing
+from node.view.caller.confirming import confirm
+from node.view.caller.file_source import FileSource, Requester, SourceSite
+from node.view.caller.job_queries import JobQueries
+from node.view.chunk_cache import ChunkCache
+from node.view.directory_index import read_index
+from node.view.entries import Denied, parse_absolute, parse_row
+from node.view.places import descent
+from node.view.served_bytes import parse_spans
+from node.view.view_frames import join_message, with_length
+from records.checks import DIGEST, flag, mapping, sequence, string
+
+if TYPE_CHECKING:
+    from node.view.packs.pack_service import PackService
+
+REQUEST_BYTES_MAX = 16 << 20
+CHUNKS_MAX = 64  # in one request
+SEVERAL_MAX = 64  # requests that travel as one
+SOURCES_MAX = 8  # indexes that are kept parsed
+HOLDERS_MAX = 20_000  # chunks whose recipients are remembered: 2.5 GB of files
+TURNS_MAX = 16  # of the recipients that are next to pass a chunk on
+IDLE_S = 30.0  # after the last request, all of that is forgotten
+COMING_S, LOOK_S = 2.0, 0.01  # a chunk may still be on its way to its first recipient
+HOME = ""  # in place of a node's id: the caller's own node asks
+# A worker stores its own share of an answer only with the rest. So a request claims all
+# of its chunks in one step: two that took turns would wait for each other.
+_CLAIMING = threading.Lock()
+
+Find = Callable[[str, int], Awaitable[None]]
+
+
+def answer(
+    source: FileSource,
+    request: Mapping[str, object],
+    node: str,
+    holders: OrderedDict[str, Sequence[str]],
+) -> bytes:
+    """In a thread: answer a node. Raises KeyError or ValueError for a bad request."""
+    asker = Requester(
+        string(request["job"]), entries.whole(request["since"]), node == HOME
+    )
+    kind = request["ask"]
+    if kind == "several":
+        parts = [{**request, **mapping(each)} for each in sequence(request["requests"])]
+        if len(parts) > SEVERAL_MAX or any(part["ask"] == kind for part in parts):
+            raise ValueError("those are too many requests")
+        answers = (answer(source, part, node, holders) for part in parts)
+        return join_message({}, b"".join(map(with_length, answers)))
+    try:
+        if kind in ("list", "look up", "examine"):
+            return _list(source, asker, request)
+        if kind == "read":
+            return _read(source, asker, request, node, holders)
+        if kind == "sum":
+            version = parse_absolute(request["path"]), parse_row(request["row"])
+            spans = parse_spans(request["spans"])
+            return join_message({"sum": source.checksum(asker, *version, spans)})
+        if kind in ("confirm", "note"):
+            rows = mapping(request["read"]).items()
+            read = {parse_absolute(path): parse_row(row) for path, row in rows}
+            found = confirm(source, asker, request) if kind == "confirm" else {}
+            changed = set(sequence(found.get("changed", [])))
+            source.note_read(
+                asker, {p: read[p] for p in read if changed.isdisjoint(descent(p))}
+            )
+            return join_message(found)
+        if kind == "take":
+            needed, optional = (
+                list(map(string, sequence(request[name])))
+                for name in ("needed", "optional")
+            )
+            return join_message(source.take(asker, needed, optional)._asdict())
+    except Denied as denial:
+        return join_message({"denied": denial.why, "path": denial.path})
+    raise ValueError("that is not a request")
+
+
+def _list(source: FileSource, asker: Requester, request: Mapping[str, object]) -> bytes:
+    path = parse_absolute(request["path"])
+    if request["ask"] == "look up":
+        found = source.look_up(asker, path, string(request["name"]))
+    elif request["ask"] == "examine":
+        names = list(map(string, sequence(request["names"])))
+        found = source.examine(asker, path, names)
+    else:
+        lookups = request.get("unless_huge") and source.lookups_in(asker, path)
+        if lookups:
+            return join_message({"lookups": lookups})
+        return join_message({}, source.packed_listing(asker, path))
+    return join_message({}, entries.pack(found))
+
+
+def _read(
+    source: FileSource,
+    asker: Requester,
+    request: Mapping[str, object],
+    node: str,
+    holders: OrderedDict[str, Sequence[str]],
+) -> bytes:
+    path, row = parse_absolute(request["path"]), parse_row(request["row"])
+    pairs = map(sequence, sequence(request["chunks"])[:CHUNKS_MAX])
+    wanted = {entries.whole(n, 0, row.chunks - 1): string(own) for n, own in pairs}
+    key, may_refer = entries.version_key(path, row), flag(request["may_refer"])
+    referred: dict[int, str] = {}
+
+    def claim(numbers: Sequence[int]) -> Sequence[int]:
+        if node == HOME:
+            return numbers
+        with _CLAIMING:
+            for number in numbers:
+                name = f"{key}.{number}"
+                turns = holders.get(name, ())
+                if may_refer and turns and node not in turns:
+                    referred[number] = turns[0]
+                    holders[name] = (*turns[1:], node, node)[:TURNS_MAX]
+                else:
+                    holders[name] = node, node
+            while len(holders) > HOLDERS_MAX:
+                holders.popitem(last=False)
+        return [number for number in numbers if number not in referred]
+
+    if request.get("is_small"):  # a guess, which --resume must not count
+        asker = asker._replace(job="")
+    if request.get("input"):  # --resume compares those for each task.
+        asker = asker._replace(job="", input=DIGEST(request["input"]))
+        source.check_input(asker.input, path)
+    try:
+        chunks = source.read(asker, path, row, wanted, claim)
+    except Denied as denial:
+        now = source.successor(path, row) if denial.why == entries.CHANGED else row
+        if now == row:
+            raise
+        return join_message({"denied": denial.why, "path": path, "now": now})
+    sizes = [(number, len(data)) for number, data in chunks.items()]
+    stays = asker.is_at_home and bool(chunks)
+    stays = stays and (bool(asker.input) or source.is_withheld(asker, path, row))
+    fields = {"sizes": sizes, "referred": list(referred.items()), "stays": stays}
+    return join_message(fields, b"".join(chunks.values()))
+
+
+class FileService:
+    """One node's answers. `find` gets a content into the store."""
+
+    def __init__(
+        self,
+        loop: Loop,
+        site: SourceSite,
+        find: Find,
+        serves_views: bool,
+        queries: JobQueries,
+    ) -> None:
+        self._loop, self._site, self._find = loop, site, find
+        self._serves_views, self._queries = serves_views, queries
+        self._packs: PackService | None = None
+        self._cache = ChunkCache(site.own[0])
+        self._sources: dict[tuple[str, bool], FileSource] = {}  # as for `source`
+        self._holders: OrderedDict[str, Sequence[str]] = (
+            OrderedDict()
+        )  # by a chunk's name
+
+    async def serve(self, stream: Stream) -> None:
+        """Serve Service.VIEW."""
+        request = bytearray()
+
+        def take(data: bytes) -> None:
+            request.extend(data)
+            if len(request) > REQUEST_BYTES_MAX:
+                raise ValueError("the request is too long")
+
+        await stream.receive(take)
+        stream.end(await self.answer(bytes(request), stream.to or "?"))
+
+    async def answer(self, data: bytes, node: str) -> bytes:
+        """Answer a request of a node. Raises KeyError, OSError or ValueError."""
+        try:
+            request = mapping(json.loads(data))
+        except RecursionError:
+            raise ValueError("that is not a request") from None
+        if not self._serves_views and request["ask"] != "take":
+            raise ValueError("this node serves no views")
+        size, digest = sequence(request["index"])
+        source = await self.source(
+            DIGEST(digest), entries.whole(size), flag(request["outer"])
+        )
+        if request["ask"] in ("packs", "sources", "used"):
+            return await self.packs().answer(source, request, node)
+        return await self._loop.in_thread(answer, source, request, node, self._holders)
+
+    def packs(self) -> PackService:
+        """Return this node's packs, which jobs of short tasks at home never load."""
+        if self._packs is None:
+            from node.view.packs.library import PackLibrary
+            from node.view.packs.pack_service import PackService
+
+            library = PackLibrary(self._site.own[0], self._site.contents)
+            self._packs = PackService(self._loop, library, self._queries)
+        return self._packs
+
+    def on_run_over(self) -> None:
+        """Learn that this machine may have become idle."""
+        if self._packs is not None:
+            self._packs.on_run_over()
+
+    async def source(self, digest: str, size: int, is_outer: bool) -> FileSource:
+        """Return the answers for an index. Raises OSError or ValueError."""
+        self._loop.timers[self.forget] = self._loop.clock() + IDLE_S
+        source = self._sources.get((digest, is_outer))
+        if source is None:
+            for key in [k for k in self._sources if not self._queries.may_need(k[0])]:
+                del self._sources[key]
+            await self._find(digest, size)
+            source = await self._loop.in_thread(self._load, digest, is_outer)
+            if len(self._sources) >= SOURCES_MAX:
+                del self._sources[next(iter(self._sources))]
+            self._sources[digest, is_outer] = source
+        return source
+
+    def _load(self, digest: str, is_outer: bool) -> FileSource:
+        index = read_index(self._site.contents.path(digest))
+        index = index.of_first_caller() if is_outer else index
+        expected = index.scope.signature(indexing.signing_key(self._site.own[0]))
+        if not hmac.compare_digest(expected.encode(), index.signature.encode()):
+            raise ValueError("that job was not added here")
+        return FileSource(index, self._site)
+
+    def forget(self) -> None:
+        """Free what only running jobs need."""
+        self._sources.clear()
+        if self._packs is not None:
+            self._packs.forget()
+        self._holders = OrderedDict()  # A thread may still use the old one.
+
+    async def serve_chunks(self, stream: Stream, names: list[str]) -> None:
+        """Serve Service.CHUNKS."""
+        until = self._loop.clock() + COMING_S
+
+        def read(name: object) -> bytes:
+            data = self._cache.stored(string(name))
+            while not data and self._loop.clock() < until:
+                time.sleep(LOOK_S)
+                data = self._cache.stored(string(name))
+            return data
+
+        found = await self._loop.in_thread(lambda: [*map(read, names[:CHUNKS_MAX])])
+        stream.end(join_message({"sizes": list(map(len, found))}, b"".join(found)))

@@ -1,0 +1,539 @@
+"""The caller's answers about its files. They block, so each runs in a thread.
+
+    list    a directory's entries
+    look up one of them, if the directory is huge or withheld
+    examine the real rows for some of them, which a listing has left unexamined
+    confirm what an earlier job has looked at; see confirming.py
+    note    the files that a job has read without asking
+    read    chunks of one version of a file
+    sum     the checksum of some bytes of one; see served_bytes.py
+    take    whole files of the directory, stored like inputs, to replace dummies
+
+Every path is resolved here and then judged by exposure.py, whatever a request claims.
+The caller's own node may read a withheld file, but is told not to store it.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+import zlib
+from contextlib import contextmanager, suppress
+from typing import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+
+from leoronic.inputs.ignore import IgnoreRules
+from leoronic.inputs.privacy import is_private
+from leoronic.inputs.remote_mounts import RemoteMounts
+from leoronic.inputs.small_files import ignore_rules
+from leoronic.inputs.tree import Tree, real_path, view_root
+from node.contents.content_store import ContentStore
+from node.errors import FileChanged, InputError
+from node.view import entries, places
+from node.view.caller import indexing
+from node.view.caller.added_inodes import AddedInodes
+from node.view.caller.added_names import AddedNames, is_ours
+from node.view.caller.exposure import Exposure, is_wide
+from node.view.caller.kept_versions import FetchNotes, KeptVersions
+from node.view.caller.privileged import has_capabilities
+from node.view.directory_index import DirectoryIndex, Scope
+from node.view.entries import (
+    CHANGED,
+    CHUNK_BYTES,
+    FOLDER,
+    FORBIDDEN,
+    GONE,
+    SET_ID,
+    WITHHELD,
+    Denied,
+    FileRow,
+    Folder,
+)
+from node.view.served_bytes import Span, checksum_of
+from node.workspace.snapshot import Snapshot
+from records.compat import NamedTuple
+from records.needs import File
+
+SAMPLE_BYTES = 4096  # of a chunk, to see whether compressing it is worth the time
+SHARED_S = 3.0
+NAMES_PER_LOOKUP = 100  # Listing so many costs as much as one request.
+LOOKUPS_MIN = 12  # Few tasks need fewer names of a folder.
+FUTURE_NS = 10**9  # a later time is a clock's fault, not a change
+
+
+class Requester(NamedTuple):
+    """On whose behalf a request is made."""
+
+    job: str  # its label
+    since_ns: int  # when it was added; 0 if other tasks may prepare files for it
+    is_at_home: bool  # the caller's own node asks, so nothing is withheld
+    input: str = ""  # the digest of the file that it reads, if its task was sent that
+
+
+class SourceSite(NamedTuple):
+    """What all answers of one node share."""
+
+    contents: ContentStore
+    own: Sequence[str]  # its state directory and its cookies
+    kept: KeptVersions
+    notes: FetchNotes
+    delivered_at: Callable[[str], int]  # when a result was last placed at a path, or 0
+
+
+class TakenFiles(NamedTuple):
+    """The answer to `take`."""
+
+    files: Sequence[File]  # the stored contents
+    withheld: Mapping[str, str]  # path -> where it is; '' unless the asker is at home
+
+
+class FileSource:
+    """The answers for the jobs with one index."""
+
+    def __init__(self, index: DirectoryIndex, site: SourceSite) -> None:
+        self._index, self._scope, self._site = index, index.scope, site
+        self._exposure = Exposure(index.scope, site.own, _relayed(index, site))
+        self._note_links(index.scope.directory, index.rows())
+        self._above_withheld: set[str] = set()  # These stay listed, even if ignored.
+        for path, row in index.withheld.items():
+            full = places.child_of(index.scope.directory, path)
+            self._above_withheld.update(places.descent(full))
+            if not is_private(row.mode):  # The link that showed it may be unlisted.
+                self._exposure.credentials.note(full)
+        self._noted: set[tuple[str, str, int]] = set()  # jobs, paths and versions
+        self._shared: dict[tuple[Requester, str], bytes] = {}  # see `packed_listing`
+        self._shared_until, self._turn = 0.0, threading.Lock()
+        self._names = (
+            AddedNames(site.own[0]).load(index.names, index.scope.directory)
+            if index.names
+            else {}
+        )
+        self._inodes = AddedInodes(index, self._names or {})
+        self._rules = IgnoreRules()
+        with suppress(OSError):
+            self._rules = ignore_rules(Tree(index.scope.directory, lambda path: False))
+
+    @property
+    def scope(self) -> Scope:
+        """That of the index."""
+        return self._scope
+
+    # --- names ------------------------------------------------------------------------
+
+    def packed_listing(self, asker: Requester, path: str) -> bytes:
+        """Return a listing as it travels.
+
+        A job's workers all ask for the same large folders at once. Many threads
+        that list would starve the event loop, so they take turns and share the result.
+        """
+        is_common = self._scope.is_system(path) or places.is_within(
+            path, self._scope.directory
+        )
+        if not (asker.since_ns and is_common):
+            return entries.pack_folder(self.listing(asker, path))
+        with self._turn:
+            if time.monotonic() > self._shared_until:
+                self._shared, self._shared_until = {}, time.monotonic() + SHARED_S
+            if (asker, path) not in self._shared:
+                listing = self.listing(asker, path)
+                self._shared[asker, path] = entries.pack_folder(listing)
+            return self._shared[asker, path]
+
+    def listing(self, asker: Requester, path: str) -> Folder:
+        """Return a directory's entries, as far as possible those of the add."""
+        then = self._names_at_add(asker, path)
+        is_gone = then is not None and (
+            not os.path.isdir(path) or self._inodes.is_replaced(path, asker.since_ns)
+        )
+        real = "" if is_gone else self._open_folder(asker, path)
+        if (
+            is_gone
+            and not asker.is_at_home
+            and is_wide(self._scope.directory, self._scope.home)
+        ):
+            raise Denied(CHANGED, path)  # Its names may have been private.
+        mounts = RemoteMounts(self._scope.directory).points
+        limits = self._index.examined_max, asker.since_ns if then is None else 0
+        try:
+            folder = indexing.list_folder(real, mounts, *limits) if real else {}
+        except OSError as error:
+            raise _denial(error, path) from None
+        self._note_links(real, folder.items())
+        if then is not None and (real or is_gone):
+            folder = dict(
+                self._entry_then(asker, path, name, folder) for name in sorted(then)
+            )
+        return self._all_as_added(asker, real or path, folder)
+
+    def lookups_in(self, asker: Requester, path: str) -> int:
+        """Return how many names to look up in a directory before listing it.
+
+        A job's trace needs the listing, to tell which names are absent.
+        """
+        with suppress(Denied, OSError):
+            if asker.is_at_home or not asker.job:
+                real, then = (
+                    self._open_folder(asker, path),
+                    self._names_at_add(asker, path),
+                )
+                count = (
+                    0
+                    if asker.job or self._scope.caseless
+                    else len(then or ()) // NAMES_PER_LOOKUP
+                )
+                if count < LOOKUPS_MIN and indexing.has_more(
+                    real, self._index.examined_max
+                ):
+                    count = entries.LOOKUPS_MAX
+                if count >= LOOKUPS_MIN:
+                    self._exposure.credentials.note_usual(real)
+                    return min(count, entries.LOOKUPS_MAX)
+        return 0
+
+    def look_up(self, asker: Requester, path: str, name: str) -> Folder:
+        """Return the part of a listing that has a name."""
+        then = self._names_at_add(asker, path)
+        if then is not None:
+            listed = [each for each in (name, name + "/") if each in then]
+            return self.examine(asker, path, listed)
+        real = self._open_for(asker, path, [name])
+        return self._all_as_added(asker, real, self._rows_now(real, [name]))
+
+    def examine(self, asker: Requester, path: str, listed: Sequence[str]) -> Folder:
+        """Return some entries of a listing. The name of a folder ends with a slash."""
+        names = [each.rstrip("/") for each in listed]
+        real = self._open_for(asker, path, names)
+        inside = os.path.relpath(path, self._scope.directory)
+        indexed = self._index.folders.get("" if inside == "." else inside, {})
+        if entries.SOME_LINK in map(indexed.get, names) and not asker.is_at_home:
+            raise Denied(entries.UNFOLLOWED, path)  # The scope lacks its target.
+        now = self._rows_now(real, names)
+        rows = (self._entry_then(asker, path, each, now) for each in listed if real)
+        return self._all_as_added(asker, real, dict(rows))
+
+    def _rows_now(self, real: str, names: Sequence[str]) -> Folder:
+        shown = (n for n in map(entries.parse_name, names) if real and not is_ours(n))
+        rows = ((n, indexing.row_at(places.child_of(real, n))) for n in shown)
+        folder = {name: row for name, row in rows if row is not None}
+        self._note_links(real, folder.items())
+        return folder
+
+    def _all_as_added(self, asker: Requester, real: str, folder: Folder) -> Folder:
+        """Amend some entries in place, and return them."""
+        rules, since_ns = bool(self._rules), asker.since_ns
+        for name in [n for n, r in folder.items() if rules or since_ns < r.changed_ns]:
+            row = self._as_added(asker, real, name, folder[name])
+            if row is None:
+                del folder[name]
+            else:
+                folder[name] = row
+        return folder
+
+    def _names_at_add(self, asker: Requester, path: str) -> Collection[str] | None:
+        top = self._scope.directory
+        if not (asker.since_ns and places.is_within(path, top)):
+            return None
+        if self._names is not None:
+            return self._names.get(path[len(top) + 1 :])
+        now = indexing.row_at(path)  # The names have been evicted.
+        if now is None or now.changed_ns > asker.since_ns:
+            raise Denied(CHANGED, path)
+        return None
+
+    def _entry_then(
+        self, asker: Requester, path: str, listed: str, now: Folder
+    ) -> tuple[str, FileRow]:
+        """Return the entry for one of the names that a folder had at the add."""
+        name, was_folder = listed.rstrip("/"), listed.endswith("/")
+        if name in now and now[name].is_directory == was_folder:
+            return name, now[name]
+        full = places.child_of(path, name)
+        if was_folder:  # Programs take equal inode numbers for a loop.
+            return name, FOLDER._replace(inode=zlib.crc32(os.fsencode(full)))
+        return name, self._kept_version(asker, full) or GONE
+
+    def _note_links(self, top: str, rows: Iterable[tuple[str, FileRow]]) -> None:
+        """A full view follows links itself, and asks only for their targets."""
+        links = (places.child_of(top, path) for path, row in rows if row.target)
+        self._exposure.credentials.note_links(links)
+
+    def _open_folder(self, asker: Requester, path: str) -> str:
+        """Return where a directory is, or '' if it is to seem empty."""
+        if self._inodes.is_replaced(path, asker.since_ns):
+            raise Denied(CHANGED, path)
+        real = real_path(path)
+        try:
+            status = os.lstat(real)
+            if not os.access(real, os.R_OK | os.X_OK) and os.access(real, os.X_OK):
+                raise Denied(WITHHELD, path)  # Its names can only be guessed.
+            if not os.access(real, os.X_OK):
+                raise Denied(FORBIDDEN, path)
+            is_served = asker.is_at_home or self._exposure.may_read(path, real, status)
+        except OSError as error:
+            raise _denial(error, path) from None
+        if self._exposure.is_own(real):
+            return ""
+        if not is_served and not places.is_dispensable(real, self._scope.home):
+            raise Denied(WITHHELD, path)
+        return real if is_served else ""
+
+    def _open_for(self, asker: Requester, path: str, names: Iterable[str]) -> str:
+        """Like `_open_folder`, to look up some names. That needs no right to list."""
+        try:
+            return self._open_folder(asker, path)
+        except Denied as denial:
+            if denial.why != WITHHELD:
+                raise
+        real = real_path(path)
+        for name in () if asker.is_at_home else map(entries.parse_name, names):
+            given = places.child_of(path, name)
+            with suppress(OSError):
+                if self._exposure.may_look_up(given, places.child_of(real, name)):
+                    continue
+            raise Denied(WITHHELD, given)
+        return real
+
+    def _as_added(
+        self, asker: Requester, folder: str, name: str, row: FileRow
+    ) -> FileRow | None:
+        path, top = places.child_of(folder, name), self._scope.directory
+        if self._rules and places.is_within(folder, top):
+            is_named = places.is_within_any(path, self._scope.unignored)
+            is_named = is_named or path in self._above_withheld
+            relative = os.path.relpath(path, top)
+            if not is_named and self._rules.matches(relative, row.is_directory):
+                return None
+        if row.is_directory or not 0 < asker.since_ns < row.changed_ns:
+            return row
+        if self._site.delivered_at(path) <= asker.since_ns:
+            # Nobody asks to read a link or an empty file, so they are judged here.
+            is_unread = row.target or not row.size
+            if is_unread and self._names_at_add(asker, folder) is not None:
+                return GONE if self._has_changed(asker, path, row) else row
+            return row
+        was_there = self._names_at_add(asker, folder) is not None
+        return self._kept_version(asker, path) or (row if was_there else None)
+
+    def _kept_version(self, asker: Requester, path: str) -> FileRow | None:
+        kept = self._site.kept.versions(path)
+        earlier = (each for each in kept if each.changed_ns <= asker.since_ns)
+        return max(earlier, key=lambda each: each.changed_ns, default=None)
+
+    def may_look_up(self, asker: Requester, path: str, names: Iterable[str]) -> bool:
+        """Return whether to tell which of some names a directory has."""
+        try:
+            return bool(self._open_for(asker, path, names))
+        except Denied:
+            return False
+
+    # --- bytes ------------------------------------------------------------------------
+
+    def read(
+        self,
+        asker: Requester,
+        path: str,
+        row: FileRow,
+        wanted: Mapping[int, str],
+        claim: Callable[[Sequence[int]], Sequence[int]],
+    ) -> dict[int, bytes]:
+        """Return chunks by number, except those that another worker can supply.
+
+        `wanted` has the hashes of the asker's own copy; an equal chunk is empty.
+        `claim` is given the numbers of all others, and returns those to send.
+        """
+        with self._opened(asker, path, row) as fd:
+
+            def chunk(number: int) -> bytes:
+                return os.pread(fd, CHUNK_BYTES, number * CHUNK_BYTES)
+
+            chunks = {
+                number: b""
+                for number, own_hash in wanted.items()
+                if own_hash and own_hash == entries.short_hash(chunk(number))
+            }
+            for number in claim([n for n in wanted if n not in chunks]):
+                chunks[number] = _compressed(chunk(number))
+        self.note_read(asker, {path: row})
+        return chunks
+
+    def checksum(
+        self, asker: Requester, path: str, row: FileRow, spans: Sequence[Span]
+    ) -> int:
+        """Return the checksum of parts of one version of a file."""
+        with self._opened(asker, path, row) as fd:
+            return checksum_of(fd, spans)
+
+    def check_input(self, digest: str, path: str) -> None:
+        """Raise Denied unless an input is stored, or is in place as it was added."""
+        if digest not in self._site.contents.held:
+            try:
+                self._site.contents.originals.locate(digest)
+            except (FileChanged, FileNotFoundError):
+                raise Denied(CHANGED, path) from None
+
+    def successor(self, path: str, row: FileRow) -> FileRow:
+        """Return the version that may stand for one that is gone; or else that one.
+
+        For data, only its status may differ.
+        """
+        self._shared_until = 0.0  # Those listings have the old version.
+        real = real_path(path)
+        now = indexing.row_at(real)
+        kept = sorted(self._site.kept.versions(real), key=lambda each: each.changed_ns)
+        for each in filter(None, [*kept, now]):
+            if each.has_contents_of(row) and each.changed_ns >= row.changed_ns:
+                return row._replace(changed_ns=each.changed_ns)
+        if now is not None and self._scope.is_system(real):
+            return self.public_file(real) or row
+        return row
+
+    def public_file(self, path: str) -> FileRow | None:
+        """Return the entry for a file that may be sent before a task has opened it."""
+        row = self._public(path)
+        return row if row and row.is_file else None
+
+    def is_public_folder(self, path: str) -> bool:
+        """Return whether a directory may be named to other nodes."""
+        row = self._public(path)
+        return row is not None and row.is_directory
+
+    def _public(self, path: str) -> FileRow | None:
+        with suppress(OSError):
+            status = os.lstat(path)
+            is_plain = real_path(path) == path and os.access(path, os.R_OK)
+            is_plain = is_plain and not has_capabilities(path, status.st_mode)
+            if is_plain and self._exposure.may_read(path, path, status):
+                return indexing.describe(path, status)
+        return None
+
+    def is_withheld(self, asker: Requester, path: str, row: FileRow) -> bool:
+        """Return whether other nodes may not have a file. Raises Denied."""
+        try:
+            self._locate(asker._replace(is_at_home=False), path, row)
+        except Denied as denial:
+            if denial.why != WITHHELD:
+                raise
+            return True
+        return False
+
+    def take(
+        self, asker: Requester, needed: Sequence[str], optional: Sequence[str]
+    ) -> TakenFiles:
+        """Store files of the directory as they were at the add, unless withheld."""
+        top, sources, rows, withheld = self._scope.directory, {}, {}, {}
+        for path in dict.fromkeys([*needed, *optional]):
+            row = self._index.row(path) or self._index.withheld.get(path)
+            full = places.child_of(top, path)
+            if row is None or not row.is_file:
+                continue
+            later = self.successor(full, row)
+            row = later if later.has_contents_of(row) else row
+            try:
+                if not self.is_withheld(asker, full, row):
+                    sources[path], rows[full] = self._locate(asker, full, row), row
+                elif asker.is_at_home:
+                    withheld[path], rows[full] = self._locate(asker, full, row), row
+                else:
+                    withheld[path] = ""
+            except Denied:
+                if path in needed:
+                    raise
+        links = {path for path, row in self._index.rows() if row.target}
+        snapshot = Snapshot(self._site.contents, top, links, set(optional))
+        snapshot.sources = {p: s for p, s in sources.items() if self._site.kept.has(s)}
+        try:
+            (inputs,) = snapshot.take(sorted(sources), [()])
+        except InputError as error:
+            raise Denied(CHANGED, places.child_of(top, str(error.filename))) from None
+        for path in sources.keys() - snapshot.skipped.keys():  # It may have changed.
+            full = places.child_of(top, path)
+            if self._locate(asker, full, rows[full]) != sources[path]:
+                raise BlockingIOError(f"{path} has just been replaced")
+        self.note_read(asker, rows)
+        return TakenFiles(inputs.files, withheld)
+
+    def _locate(self, asker: Requester, path: str, row: FileRow) -> str:
+        """Return where a version of a file is, if the asker may have it."""
+        real = real_path(path)
+        try:
+            status = os.lstat(real)
+        except OSError as error:
+            if isinstance(error, PermissionError):
+                raise Denied(FORBIDDEN, path) from None
+            status = None
+        if status is not None and indexing.is_version(status, row):
+            source = real
+        else:
+            kept = self._site.kept.versions(real)
+            source = next((kept[each] for each in kept if each[1:5] == row[1:5]), "")
+            if not source:
+                raise Denied(CHANGED, path)
+            old = next(each for each in kept if kept[each] == source)
+            status = os.stat_result((old.mode, old.inode, -1, *[0] * 7))
+        if not os.access(source, os.R_OK):
+            raise Denied(FORBIDDEN, path)
+        if not asker.is_at_home and has_capabilities(source, row.mode):
+            raise Denied(SET_ID, path)
+        if not (asker.is_at_home or self._exposure.may_read(path, real, status)):
+            raise Denied(WITHHELD, path)
+        if self._has_changed(asker, path, row) and self._scope.is_data(real):
+            raise Denied(CHANGED, path)
+        return source
+
+    def _has_changed(self, asker: Requester, path: str, row: FileRow) -> bool:
+        since_ns = asker.since_ns
+        is_recent = 0 < since_ns < row.changed_ns < time.time_ns() + FUTURE_NS
+        return is_recent and not self._inodes.has_old_contents(path, row, since_ns)
+
+    @contextmanager
+    def _opened(self, asker: Requester, path: str, row: FileRow) -> Iterator[int]:
+        if asker.input and asker.input in self._site.contents.held:
+            with open(self._site.contents.path(asker.input), "rb", 0) as file:
+                yield file.fileno()
+            return
+        source = self._locate(asker, path, row)
+        try:
+            fd = os.open(source, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        except OSError as error:
+            raise _denial(error, path) from None
+        try:
+            yield fd
+            # The file that was judged must be the one that was read, and still whole.
+            status, again = os.fstat(fd), self._locate(asker, path, row)
+            if not os.path.samestat(status, os.lstat(again)):
+                raise BlockingIOError(f"{path} has just been replaced")
+            if status.st_size != row.size:
+                raise Denied(CHANGED, path)
+        finally:
+            os.close(fd)
+
+    def note_read(self, asker: Requester, files: Mapping[str, FileRow]) -> None:
+        """Note which versions a job has used, for --resume."""
+        versions = {p: (asker.job, p, row.changed_ns) for p, row in files.items()}
+        new = [path for path in files if versions[path] not in self._noted]
+        self._noted.update(versions.values())
+        own = (
+            p for p in new if not (self._scope.is_system(p) or self._scope.is_cache(p))
+        )
+        with suppress(OSError):  # The disk is full.
+            self._site.notes.note(asker.job, ((path, files[path]) for path in own))
+
+
+def _relayed(index: DirectoryIndex, site: SourceSite) -> list[str]:
+    """Return the directories of a job that was added in a view of another machine."""
+    outer, directory = index.outer, index.scope.directory
+    if outer is None:
+        return []
+    if outer.signature == outer.scope.signature(indexing.signing_key(site.own[0])):
+        return []
+    return [directory, view_root(directory) + outer.directory]
+
+
+def _denial(error: OSError, path: str) -> Denied:
+    return Denied(FORBIDDEN if isinstance(error, PermissionError) else CHANGED, path)
+
+
+def _compressed(data: bytes) -> bytes:
+    sample = data[len(data) // 2 :][:SAMPLE_BYTES]
+    is_dense = len(zlib.compress(sample, 1)) > 0.9 * len(sample)
+    return zlib.compress(data, 0 if is_dense else 1)

@@ -1,0 +1,1 @@
+"""Views, in the server's process: a FUSE file system with the caller's files."""

@@ -1,0 +1,337 @@
+"""The mounted file system: one numbered directory for each mirror.
+
+A process cannot die while its request is unanswered, so an interrupted request is
+answered as soon as its process is being killed. Other signals are ignored, since a
+local disk never fails a stat with EINTR.
+
+When a mirror is denied something, the node hears of it first. The error reaches the
+task only after a delay, by which time it has been stopped.
+
+A program would fault thousands of times on the pages of its pack. So while a server is
+new, it hears of each `open`, and hands the kernel a file's pages at the first. That is
+the only safe moment: later the kernel may hold a page for a request that this process
+has yet to answer, and the two would wait for each other for ever.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import signal
+from contextlib import suppress
+from time import monotonic
+from typing import Callable, Collection, Iterable
+
+from leoronic.inputs.credentials import is_at_or_below
+from node.contents.manifest import may_be_program
+from node.kernel import namespaces
+from node.software.elf import architecture_in
+from node.view import places
+from node.view.caller import privileged
+from node.view.entries import (
+    CHANGED,
+    FOLDER,
+    FORBIDDEN,
+    FOREIGN,
+    GONE,
+    SET_ID,
+    UNEXAMINED,
+    Denied,
+    FileRow,
+)
+from node.view.server import fuse
+from node.view.server.fuse import KernelRequest, Opcode
+from node.view.server.mirror import Mirror, Unanswered
+from records.compat import NamedTuple
+
+NOBODY = 65534
+NUMBER_STEP = 2**31 - 1  # odd, so that repeated steps reach every number
+NUMBERS = 2**56  # An overlay needs the higher bits; see ONE_DEVICE in namespaces.py.
+ERROR_DELAY_S = 1.0
+NAMES_MAX = 128  # in one answer; a page holds no more
+OPENS_MAX = 1500  # that are heard of; each costs two requests
+OPTIONS = "fd=%d,rootmode=40000,user_id=%d,group_id=%d,default_permissions"
+
+
+class ShownTree(NamedTuple):
+    """A mirror as it is mounted."""
+
+    mirror: Mirror
+    top: str  # the caller's path of its top directory
+    follows: Callable[[str], bool]  # whether a link is shown as what it leads to
+    refuses_set_id: bool
+    native_code: str = ""  # It refuses the programs of any other architecture.
+
+
+class Inode(NamedTuple):
+    """What the kernel knows by a number."""
+
+    tree: ShownTree
+    path: str
+    row: FileRow  # as it is shown
+    callers: FileRow  # as the caller has described it
+
+
+class InodeNumbers:
+    """A tree is one device, so the caller's file systems must share its numbers.
+
+    A file keeps its own, which git remembers, unless another device has taken it.
+    """
+
+    def __init__(self) -> None:
+        self._owners: dict[int, tuple[int, int] | str] = {}  # see `distinct`
+
+    def distinct(self, path: str, row: FileRow) -> FileRow:
+        """Return a row with a number that only hard links to its file share.
+
+        Programs take two folders with one number for a loop. Mount points and the
+        results of earlier tasks have no number of their own.
+        """
+        identity = row.device, row.inode
+        is_invented = identity == (FOLDER.device, FOLDER.inode)
+        number = hash(path) % 2**31 + 2 if is_invented else row.inode % NUMBERS
+        real = path if is_invented or row.is_directory else identity
+        while self._owners.setdefault(number, real) != real:
+            number = (number + NUMBER_STEP) % 2**32  # for programs of 32 bits
+        return row if number == row.inode else row._replace(inode=number)
+
+
+class MountedTrees:
+    """Serves the kernel. `on_denied` gets a mirror, the denial and the thread's id."""
+
+    def __init__(
+        self,
+        point: str,
+        ahead_bytes: int,
+        on_denied: Callable[[Mirror, Denied, int], bool],
+    ) -> None:
+        self._point, self._on_denied = point, on_denied
+        self._ahead_bytes = ahead_bytes
+        self._owner = os.geteuid(), os.getegid()
+        self._tops: dict[str, int] = {}  # by name
+        self._inodes: dict[int, Inode] = {}
+        self._numbers: dict[Mirror, dict[str, int]] = {}  # and by path
+        self._count = fuse.ROOT_NODE
+        self._inode_numbers: dict[Mirror, InodeNumbers] = {}
+        self._waiting: dict[int, KernelRequest] = {}  # by its number
+        self._failing: dict[int, float] = {}  # those that get an error, and when
+        self._interrupted: set[int] = set()
+        self._waited_s = self._waits_since = 0.0
+        self._opens_left = OPENS_MAX
+        self._opened: set[int] = set()
+        # The device must be opened in the user namespace that mounts it.
+        self.fd = os.open("/dev/fuse", os.O_RDWR | os.O_NONBLOCK)
+        flags = namespaces.MS_RDONLY | namespaces.MS_NOSUID | namespaces.MS_NODEV
+        options = OPTIONS % (self.fd, *self._owner)
+        os.mkdir(point)
+        namespaces.call("mount", "leoronic", point, "fuse", flags, options)
+
+    def show(self, tree: ShownTree) -> str:
+        """Add a tree, and return where it is."""
+        number = self._number(Inode(tree, tree.top, FOLDER, FOLDER))
+        self._tops[str(number)] = number
+        self._inode_numbers[tree.mirror] = InodeNumbers()
+        return f"{self._point}/{number}"
+
+    def drop(self, mirror: Mirror) -> None:
+        """Forget a tree that no task uses."""
+        self._inode_numbers.pop(mirror, None)
+        self._remove(self._numbers.pop(mirror, {}).values())
+
+    def withdraw(self, mirror: Mirror, tops: Collection[str]) -> None:
+        """Have the kernel forget some paths, and all below them. Raises OSError.
+
+        It locks their folders for that, so no task may be using the tree.
+        """
+        numbers = self._numbers[mirror]
+        gone = [path for path in numbers if tops and is_at_or_below(path, tops)]
+        self._remove(map(numbers.pop, gone))
+        for parent, name in map(os.path.split, tops):
+            if parent in numbers:
+                with suppress(FileNotFoundError):  # It has done so already.
+                    os.write(self.fd, fuse.withdrawn(numbers[parent], name))
+
+    def _remove(self, numbers: Iterable[int]) -> None:
+        for number in numbers:
+            del self._inodes[number]
+            self._opened.discard(number)
+            self._tops.pop(str(number), None)
+
+    def _number(self, inode: Inode) -> int:
+        numbers = self._numbers.setdefault(inode.tree.mirror, {})
+        if inode.path not in numbers:
+            numbers[inode.path] = self._count = self._count + 1
+            self._inodes[self._count] = inode
+        return numbers[inode.path]
+
+    # --- requests ---------------------------------------------------------------------
+
+    @property
+    def needs_looks(self) -> bool:
+        """Whether `look` has to be called soon."""
+        return bool(self._interrupted or self._failing)
+
+    @property
+    def waited_s(self) -> float:
+        """For how long there have been unanswered requests, in all."""
+        return self._waited_s + bool(self._waiting) * (monotonic() - self._waits_since)
+
+    def awaited(self) -> set[Mirror]:
+        """Return the mirrors of other machines for which requests are waiting."""
+        if not self._waiting:
+            return set()
+        inodes = (self._inodes.get(each.node) for each in self._waiting.values())
+        mirrors = (inode.tree.mirror for inode in inodes if inode)
+        return {mirror for mirror in mirrors if not mirror.supply.is_local}
+
+    def serve(self) -> None:
+        """Take one request from the kernel."""
+        try:
+            request = fuse.parse_request(os.read(self.fd, fuse.READ_BYTES))
+        except (BlockingIOError, FileNotFoundError):  # It was withdrawn.
+            return
+        if request.opcode == Opcode.INTERRUPT:
+            self._interrupted.add(request.first)
+        elif request.opcode not in (Opcode.FORGET, Opcode.BATCH_FORGET):
+            self._waited_s, self._waits_since = self.waited_s, monotonic()
+            self._waiting[request.unique] = request
+            self._attempt(request)
+
+    def retry(self) -> None:
+        """Try the waiting requests again, after an answer from the caller."""
+        for request in list(self._waiting.values()):
+            if request.unique not in self._failing:
+                self._attempt(request)
+
+    def look(self) -> None:
+        """Answer the requests of dying processes, and those whose error is due."""
+        self._interrupted.intersection_update(self._waiting)
+        for unique in self._interrupted:
+            if _is_being_killed(self._waiting[unique].thread):
+                self._reply(unique, errno.EINTR)
+        for unique, due in list(self._failing.items()):
+            if monotonic() >= due:
+                self._reply(unique, errno.EIO)
+
+    def _attempt(self, request: KernelRequest) -> None:
+        try:
+            self._reply(request.unique, self._answer(request))
+        except Unanswered:
+            pass
+        except Denied as denial:
+            mirror = self._inodes[request.node].tree.mirror
+            if denial.why == FORBIDDEN:
+                self._reply(request.unique, errno.EACCES)
+            elif self._on_denied(mirror, denial, request.thread):
+                self._failing[request.unique] = monotonic() + ERROR_DELAY_S
+            elif denial.why == CHANGED and request.opcode == Opcode.LOOKUP:
+                self._reply(request.unique, errno.ENOENT)
+            else:
+                self._reply(request.unique, errno.EIO)
+
+    def _reply(self, unique: int, result: bytes | int) -> None:
+        self._waited_s, self._waits_since = self.waited_s, monotonic()
+        del self._waiting[unique]
+        self._failing.pop(unique, None)
+        with suppress(FileNotFoundError):  # The kernel has given it up.
+            os.write(self.fd, fuse.reply(unique, result))
+
+    def _answer(self, request: KernelRequest) -> bytes | int:
+        if request.opcode == Opcode.INIT:
+            return fuse.greeting(request, self._ahead_bytes)
+        if request.opcode == Opcode.STATFS:
+            return fuse.disk_status()
+        if request.node == fuse.ROOT_NODE:
+            return self._answer_at_root(request)
+        if request.node not in self._inodes:
+            return errno.ESTALE
+        return self._answer_about(self._inodes[request.node], request)
+
+    def _answer_about(self, inode: Inode, request: KernelRequest) -> bytes | int:
+        tree, path, row, callers = inode
+        if request.opcode == Opcode.LOOKUP:
+            return self._look_up(tree, places.child_of(path, request.name))
+        if request.opcode == Opcode.GETATTR:
+            return fuse.status(row, self._owner_of(inode))
+        if request.opcode == Opcode.READLINK:
+            return os.fsencode(row.target)
+        is_set_id = privileged.is_set_id(row.mode)
+        if request.opcode == Opcode.OPEN:
+            return self._open(request.node, inode, is_set_id)
+        if request.opcode == Opcode.READ:
+            if is_set_id and tree.refuses_set_id and not row.is_mine:
+                raise Denied(SET_ID, path)
+            data = tree.mirror.read(path, callers, request.first, request.second)
+            if tree.native_code and not request.first:
+                is_foreign = architecture_in(data) not in ("", tree.native_code)
+                if is_foreign and may_be_program(path, row.mode):
+                    raise Denied(FOREIGN, path)
+            return data
+        if request.opcode == Opcode.READDIR:
+            rows = tree.mirror.names(path)[request.first : request.first + NAMES_MAX]
+            shown = [
+                (n, self._shown(tree, places.child_of(path, n), r)) for n, r in rows
+            ]
+            return fuse.names(shown, request.first, request.second)
+        # For OPENDIR, ENOSYS tells the kernel not to ask at all.
+        return errno.ENOTTY if request.opcode == Opcode.IOCTL else errno.ENOSYS
+
+    def _open(self, number: int, inode: Inode, is_set_id: bool) -> bytes | int:
+        mirror = inode.tree.mirror
+        if not (self._opens_left and mirror.supply.is_foreseen):
+            self.stop_pack_fetches()  # After this answer, the kernel reports no `open`.
+            return errno.ENOSYS
+        self._opens_left -= 1
+        if number not in self._opened and not is_set_id:
+            self._opened.add(number)
+            with suppress(OSError):  # The kernel then asks for them.
+                for offset, data in mirror.packed(inode.path, inode.callers):
+                    os.write(self.fd, fuse.stored(number, offset, data))
+        return fuse.opened()
+
+    def stop_pack_fetches(self) -> None:
+        """Have the kernel open files without asking, from now on."""
+        self._opens_left = 0
+
+    def _answer_at_root(self, request: KernelRequest) -> bytes | int:
+        if request.opcode == Opcode.GETATTR:
+            return fuse.status(FOLDER, self._owner)
+        if request.opcode == Opcode.LOOKUP and request.name in self._tops:
+            return fuse.entry(self._tops[request.name], FOLDER, self._owner)
+        if request.opcode == Opcode.LOOKUP:
+            return errno.ENOENT
+        return b"" if request.opcode == Opcode.READDIR else errno.ENOSYS
+
+    def _look_up(self, tree: ShownTree, path: str) -> bytes:
+        row = tree.mirror.row(path)
+        if row is None:
+            return fuse.entry(0, None, self._owner)
+        if row == GONE:
+            raise Denied(CHANGED, path)
+        inode = Inode(tree, path, self._shown(tree, path, row), row)
+        return fuse.entry(self._number(inode), inode.row, self._owner_of(inode))
+
+    def _owner_of(self, inode: Inode) -> tuple[int, int]:
+        """An overlay can write only to what is ours, and only below our directories."""
+        scope = inode.tree.mirror.supply.scope
+        is_above_mine = inode.row.is_directory and (
+            not scope.is_system(inode.path)
+            or any(places.is_within(own, inode.path) for own in scope.own)
+        )
+        if inode.row.is_mine or inode.tree.top != "/" or is_above_mine:
+            return self._owner
+        return (0, 0) if self._owner == (0, 0) else (NOBODY, NOBODY)
+
+    def _shown(self, tree: ShownTree, path: str, row: FileRow) -> FileRow:
+        if row in UNEXAMINED:  # In a listing, the number 0 would hide the name.
+            return FileRow(row.mode, inode=hash(path) % NUMBERS or 1)
+        row = self._inode_numbers[tree.mirror].distinct(path, row)
+        return row.as_link() if row.target and not tree.follows(path) else row
+
+
+def _is_being_killed(thread: int) -> bool:
+    """Any fatal signal shows as a pending SIGKILL in each thread."""
+    with suppress(OSError), open(f"/proc/{thread}/status", "rb") as file:
+        mask = next(line for line in file if line.startswith(b"SigPnd")).split()[1]
+        return bool(int(mask, 16) >> (signal.SIGKILL - 1) & 1)
+    return True

@@ -1,0 +1,175 @@
+"""Making the trace of a job from what its mirrors have served.
+
+The next task may take another path through the same libraries, so the programs that
+were used in part are first fetched whole. A later trace includes the one before it.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from itertools import islice
+from typing import Iterator, Sequence
+
+from node.packed_json import OverLimit
+from node.view import entries, places
+from node.view.directory_index import Scope
+from node.view.entries import FileRow
+from node.view.packs.footprint import by_chunk
+from node.view.server.mirror import Mirror, MirrorSource
+from node.view.trace_file import TraceFile, write_trace
+from records.compat import NamedTuple
+
+PROGRAM_BYTES_MAX = 192 << 20  # of whole programs; of larger ones, only what was used
+DATA_BYTES_MAX = 32 << 20  # of other files, since each task may have its own
+STEP_CHUNKS = 32  # that are asked for at once
+
+
+class TracedFile(NamedTuple):
+    """A file in a trace."""
+
+    mirror: Mirror
+    path: str
+    row: FileRow
+
+
+class TraceGaps(NamedTuple):
+    """What a job has used that its trace lacks."""
+
+    has_data: bool = False  # Each task may have its own, so no trace will do.
+    has_programs: bool = False  # or names outside the directory
+
+
+class Coverage:
+    """Compares what the mirrors of a job have served with its trace, each path once."""
+
+    def __init__(self, scope: Scope) -> None:
+        self.has_read_data = False  # whether or not a trace has it
+        self._scope = scope
+        self._trace: TraceFile | None = None
+        self._compared: dict[Mirror, tuple[int, int, int]] = {}  # how many of each kind
+        self._gaps = TraceGaps()
+
+    def gaps(self, mirrors: Sequence[Mirror], trace: TraceFile | None) -> TraceGaps:
+        """Return the gaps so far. Without a trace, every file is one."""
+        if trace is not self._trace:
+            self._trace, self._compared, self._gaps = trace, {}, TraceGaps()
+        for mirror in mirrors:
+            for is_data in self._new_gaps(mirror, trace):
+                has_data, has_programs = self._gaps
+                self._gaps = TraceGaps(has_data or is_data, has_programs or not is_data)
+        return self._gaps
+
+    def _new_gaps(self, mirror: Mirror, trace: TraceFile | None) -> Iterator[bool]:
+        read, seen, listed = before = self._compared.get(mirror, (0, 0, 0))
+        now = len(mirror.read_files), len(mirror.seen), len(mirror.listed)
+        if now == before:
+            return
+        self._compared[mirror] = now
+        for path, row in islice(mirror.read_files.items(), read, None):
+            if path in mirror.inputs:  # These are copied by plan.
+                continue
+            key, is_data = (
+                entries.version_key(path, row),
+                not self._scope.is_program(path),
+            )
+            self.has_read_data |= is_data
+            held = (trace and trace.has(f"{key}.{n}") for n in range(row.chunks))
+            if not (all(held) if is_data else any(held)):
+                yield is_data
+        if trace is None:
+            return
+        paths = (p for p in islice(mirror.seen, seen, None) if p not in mirror.points)
+        unknown = [path for path in paths if not trace.knows(path)]
+        for path in filter(trace.is_unexamined, unknown):
+            yield not self._scope.is_program(path)
+        folders = {os.path.dirname(path) for path in unknown}
+        for folder in folders.union(islice(mirror.listed, listed, None)):
+            if folder not in trace.folders:
+                is_inside = places.is_within(folder, self._scope.directory)
+                yield is_inside and not self._scope.is_program(folder)
+
+
+class Tracing:
+    """A trace in the making. Call `fetch_more` until it returns False, then `write`."""
+
+    def __init__(self, mirrors: Sequence[Mirror], supply: MirrorSource) -> None:
+        self._mirrors, self._supply = mirrors, supply
+        self._absences = [mirror.absences for mirror in mirrors]
+        self._files: list[TracedFile] = []
+        self._planned: set[tuple[str, int]] = set()  # paths and numbers of chunks
+        self._steps: list[tuple[TracedFile, list[int]]] = []
+
+    @property
+    def is_fetching(self) -> bool:
+        """Whether any request has not been answered."""
+        return any(mirror.is_fetching for mirror in self._mirrors)
+
+    def fetch_more(self) -> bool:
+        """Ask for further chunks; return False if none is left. Raises OSError."""
+        if self._absences != [mirror.absences for mirror in self._mirrors]:
+            raise OSError("the caller does not answer")
+        if not self._steps:  # Tasks may have read more meanwhile.
+            self._plan()
+        has_more, asked = bool(self._steps), 0
+        while self._steps and asked < STEP_CHUNKS:
+            (mirror, path, row), numbers = self._steps.pop()
+            asked += len(mirror.lacking(path, row, numbers))
+            mirror.fetch(path, row, numbers)
+        return has_more
+
+    def _plan(self) -> None:
+        read = (
+            TracedFile(m, *each)
+            for m in self._mirrors
+            for each in m.read_files.items()
+            if each[0] not in m.inputs
+        )
+        program_bytes = data_bytes = 0
+        self._files = []
+        for file in sorted(read, key=lambda file: file.row.size):
+            # A pack may have supplied these, and it has no whole chunks.
+            numbers = [n for n, _ in by_chunk(file.mirror.touched.get(file.path, 0))]
+            if self._supply.scope.is_program(file.path):
+                program_bytes += file.row.size
+                if program_bytes <= PROGRAM_BYTES_MAX:
+                    numbers = list(range(file.row.chunks))
+            elif data_bytes + file.row.size <= DATA_BYTES_MAX:
+                data_bytes += file.row.size
+            else:
+                continue
+            self._files.append(file)
+            new = [n for n in numbers if (file.path, n) not in self._planned]
+            self._planned.update((file.path, number) for number in new)
+            starts = range(0, len(new), STEP_CHUNKS)
+            self._steps += ((file, new[n : n + STEP_CHUNKS]) for n in starts)
+
+    def write(self, target: str) -> None:
+        """Write the trace. Raises OSError or OverLimit."""
+        earlier = self._supply.trace
+        folders, seen = (
+            (dict(earlier.folders), dict(earlier.seen)) if earlier else ({}, {})
+        )
+        for mirror in self._mirrors:
+            # The kernel does not ask again for what it has listed for an earlier job.
+            folders.update(
+                (path, dict(rows[2:])) for path, rows in mirror.listed.items()
+            )
+            folders.update(mirror.folders)
+            seen.update(mirror.seen)
+        try:
+            write_trace(target, folders, seen, self._chunks())
+        except (OSError, OverLimit):
+            with suppress(OSError):
+                os.unlink(target)
+            raise
+
+    def _chunks(self) -> Iterator[tuple[str, bytes]]:
+        earlier = self._supply.trace
+        yield from earlier.chunks() if earlier else ()
+        for mirror, path, row in self._files:
+            key = entries.version_key(path, row)
+            for name in (f"{key}.{number}" for number in range(row.chunks)):
+                stored = b"" if earlier and earlier.has(name) else mirror.stored(name)
+                if stored:
+                    yield name, stored

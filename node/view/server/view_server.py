@@ -1,0 +1,558 @@
+"""The server of a view: a process of its own, which exists while a node needs it.
+
+It has namespaces of its own, in which it mounts the files of one caller. Its mounts end
+with it, however it ends. Standard input is a socket to the node (view_process.py):
+
+    begin   a run of a job; the answer says how to mount its view
+    lend    the stored contents from which some of its files are read; see lending.py
+    pack    a pack to read pages from; no answer, as for the next two
+    table   that of a pack whose pages this machine may have in its own files
+    expect  the folders that a job will probably look into, and if its packs are exact
+    end     of a run. All denials precede the answer.
+    trace   take a step towards the job's trace; `untrace` gives that up
+    leave   undo a `begin`, which may have served several runs in a row; no answer
+    ping
+    answer  from the caller, to a request that the server has sent with `ask`
+
+Each job has a mirror of its directory. The mirror of the rest of the machine, and with
+it all that the kernel has cached, serves a later job too, as far as the caller confirms
+it (confirming.py).
+
+There are two file systems. In that for trees with programs, the kernel reads little
+ahead, so that it asks only for pages that a pack has, and shows which ones are needed.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import socket
+import sys
+from contextlib import suppress
+from functools import lru_cache, partial
+from itertools import count
+from typing import Callable, Iterable, Mapping
+
+from node.contents.filesystem import remove_tree
+from node.kernel import namespaces
+from node.version import VERSION
+from node.view import abilities, entries, places
+from node.view.caller import privileged
+from node.view.chunk_cache import ChunkCache
+from node.view.directory_index import DirectoryIndex, Scope, read_index
+from node.view.entries import CHANGED, CHUNK_BYTES, FOREIGN, Denied
+from node.view.packs.footprint import PAGE_BYTES, WINDOW_PAGES, Footprint
+from node.view.packs.pack_file import PackedPages
+from node.view.server.mirror import Mirror, MirrorSource, OnAnswer
+from node.view.server.mount_plan import MountPlan, MountPlanner, NodeFolders
+from node.view.server.mounted_trees import MountedTrees, ShownTree
+from node.view.server.tracing import Coverage, TraceGaps, Tracing
+from node.view.trace_file import TraceFile
+from node.view.view_frames import Head, framed, take_messages
+from records.checks import flag, mapping, sequence, string
+from records.compat import NamedTuple
+
+PR_SET_PDEATHSIG = 1
+LOOK_S = 0.02
+RECEIVE_BYTES = 1 << 18
+IDLE_JOBS_MAX = 4  # whose mirrors are kept
+SYSTEM_PATH = "/usr/bin", "/usr/sbin", "/bin", "/sbin"
+# A file is worth a copy if one run reads so much of it, or if all runs together do.
+MOSTLY, AGAIN = 0.7, 1.5
+CHECKED_MAX = 20_000  # paths; a new mirror is quicker than a check of more
+
+_index_at = lru_cache(maxsize=1)(read_index)  # The calls of a loop have the same one.
+
+
+class MachineTree(NamedTuple):
+    """The mirror of all but the directory."""
+
+    mirror: Mirror
+    path: str  # where it is mounted
+    usages: set[str]  # whose folders it has asked for
+
+
+class ViewJob:
+    """A job, as long as its mirrors are kept."""
+
+    def __init__(
+        self, index: DirectoryIndex, plan: MountPlan, supply: MirrorSource
+    ) -> None:
+        self.index, self.plan, self.supply = index, plan, supply
+        self.mirrors: list[Mirror] = []
+        self.stand_ins: Mirror | None = None  # see privileged.py
+        self.directory = ""  # where it is mounted
+        self.machine: MachineTree | None = None
+        self.coverage = Coverage(index.scope)
+        self.tracing: Tracing | None = None
+        self.runs = self.successes = 0
+        self.series = ""  # the usage of a call without a label
+        # The bytes of inputs that were served until the last run's end; None: reported.
+        self._served: dict[str, int | None] = {}
+        self.is_cold = True  # The kernel has cached nothing for an earlier job.
+        self.is_stale = False  # A file has changed, so a next run starts anew.
+        self.outdated: set[Mirror] = set()  # in which a program has changed
+        self.waiting: list[Callable[[], None]] | None = []  # None once it is ready
+
+    @property
+    def trees(self) -> list[Mirror]:
+        """All that is mounted for it."""
+        return [*self.mirrors, *filter(None, [self.stand_ins])]
+
+    def lend(self, stored: Mapping[str, object]) -> None:
+        """Read some paths of the directory from these files, each at an offset."""
+        for path, place in stored.items():
+            full = places.child_of(self.index.scope.directory, path)
+            file, offset = sequence(place)
+            if offset == entries.AT_CALLER:
+                self.mirrors[0].inputs[full] = string(file)
+            else:
+                self.mirrors[0].lent[full] = string(file), entries.whole(offset)
+
+    def mostly_read(self, paths: Iterable[object]) -> dict[str, str]:
+        """Return those of some inputs that are worth a copy, with their versions."""
+        mirror, top, found = self.mirrors[0], self.index.scope.directory, {}
+        for path in map(string, paths):
+            full = places.child_of(top, path)
+            row, before = mirror.read_files.get(full), self._served.get(path, 0)
+            if row is None or before is None:
+                continue
+            size = self._served[path] = mirror.served_bytes(full)
+            if size - before > MOSTLY * row.size or size > AGAIN * row.size:
+                found[path], self._served[path] = entries.version_key(full, row), None
+        return found
+
+    def expect(self, usage: str, folders: set[str]) -> None:
+        """Ask for the listings that its programs will probably need."""
+        inside = {f for f in folders if places.is_within(f, self.index.scope.directory)}
+        self.mirrors[0].expect(inside)
+        if self.machine is not None and usage not in self.machine.usages:
+            self.machine.usages.add(usage)
+            self.machine.mirror.expect(folders - inside)
+
+    def report_use(self, usage: object) -> None:
+        """After a success: tell the caller about further pages, ever more rarely."""
+        self.successes += 1
+        if self.successes & self.successes - 1:  # not a power of two
+            return
+        used = Footprint(
+            is_exact=self.is_cold
+            and self.successes == 1
+            and not self.supply.is_foreseen
+        )
+        for mirror in self.mirrors:
+            mirror.add_use_to(used)
+        if used.files:
+            request = {"ask": "used", "usage": usage, "used": used.encode()}
+            self.supply.ask({**request, "series": self.series}, lambda head, body: None)
+
+    def use_trace(self, path: str) -> None:
+        """Change to another trace. Raises OSError or ValueError."""
+        if self.supply.trace is None or self.supply.trace.path != path:
+            self.supply.trace = TraceFile(path)
+
+
+class ViewServer:
+    """Serves the kernel and the node."""
+
+    def __init__(self, node: socket.socket, own: NodeFolders) -> None:
+        self._node, self._received = node, bytearray()
+        self._buffer = memoryview(bytearray(RECEIVE_BYTES))
+        self._cache, stage = ChunkCache(own.state), f"{own.state}/views/stage"
+        namespaces.call("mount", "leoronic", stage, "tmpfs", 0, "mode=755")
+        # See undoing.py.
+        self._denials = open(f"{stage}/denials", "ab", 0)
+        self.planner = MountPlanner(own, stage)
+        self._data = MountedTrees(f"{stage}/trees", CHUNK_BYTES, self._on_denied)
+        window = WINDOW_PAGES * PAGE_BYTES
+        self._programs = MountedTrees(f"{stage}/programs", window, self._on_denied)
+        self._mounts, self._packs = (self._data, self._programs), PackedPages()
+        self._jobs: dict[str, ViewJob] = {}  # the most recent last
+        self._requests: dict[int, OnAnswer] = {}
+        self._numbers = count()
+        self._unsent = bytearray()  # One turn's requests travel together.
+        self._awaited: set[Mirror] = set()  # as the node was last told
+        self._tracings: dict[Tracing, object] = {}  # each with the `id` to answer
+
+    def run(self) -> None:
+        """Serve until the node closes the socket."""
+        self._cache.trim()
+        fds = self._data.fd, self._programs.fd, self._node.fileno()
+        while True:
+            needs_looks = self._data.needs_looks or self._programs.needs_looks
+            ready = select.select(fds, (), (), LOOK_S if needs_looks else None)[0]
+            for trees in self._mounts:
+                if trees.fd in ready:
+                    trees.serve()
+            if self._node.fileno() in ready:
+                size = self._node.recv_into(self._buffer)
+                if not size:
+                    return
+                self._received += self._buffer[:size]
+                for head, body in take_messages(self._received):
+                    self._handle(head, body)
+            for trees in self._mounts:
+                if trees.needs_looks:
+                    trees.look()
+            self._report_waits()
+            if self._unsent:
+                self._node.sendall(self._unsent)
+                self._unsent.clear()
+
+    def _send(self, head: Head) -> None:
+        self._unsent += framed(head)
+
+    def _report_waits(self) -> None:
+        awaited = self._data.awaited() | self._programs.awaited()
+        if awaited != self._awaited:
+            self._awaited, jobs = awaited, self._jobs.items()
+            self._send({"waiting": [k for k, job in jobs if awaited & {*job.mirrors}]})
+
+    @property
+    def _waited_s(self) -> float:
+        return self._data.waited_s + self._programs.waited_s
+
+    def _handle(self, head: Head, body: bytes) -> None:
+        if head["do"] == "answer":
+            self._on_answer(head, body)
+        elif head["do"] in ("begin", "trace"):
+            try:
+                act = self._begin if head["do"] == "begin" else self._trace
+                act(string(head["job"]), head)
+            except (OSError, ValueError) as error:
+                self._send({"id": head["id"], "error": str(error)})
+        elif head["do"] == "lend":
+            self._jobs[string(head["job"])].lend(mapping(head["at"]))
+            self._send({"id": head["id"]})
+        elif head["do"] == "end":
+            self._end(self._jobs.get(string(head["job"])), head)
+        elif head["do"] == "leave":
+            with suppress(KeyError):  # Its `begin` has failed.
+                self._jobs[string(head["job"])].runs -= 1
+        elif head["do"] == "ping":
+            self._send({"id": head["id"]})
+        else:
+            with suppress(KeyError, ValueError):  # The job is gone, or a table damaged.
+                self._take_hint(head, body)
+        for tracing in [each for each in self._tracings if not each.is_fetching]:
+            self._send({"id": self._tracings.pop(tracing), "is_written": False})
+
+    def _on_answer(self, head: Head, body: bytes) -> None:
+        self._requests.pop(entries.whole(head["id"]))(head, body)
+        for trees in self._mounts:
+            trees.retry()
+        for job in self._jobs.values():
+            for mirror in job.mirrors:
+                mirror.forget_denials()
+
+    def _take_hint(self, head: Head, body: bytes) -> None:
+        if head["do"] == "pack":
+            self._packs.add_pack(string(head["path"]))
+        elif head["do"] == "table":
+            self._packs.add_table(body)
+        elif head["do"] == "expect":
+            folders = set(map(entries.parse_absolute, sequence(head["folders"])))
+            job = self._jobs[string(head["job"])]
+            job.expect(string(head["usage"]), folders)
+            job.supply.is_foreseen = flag(head["exact"])
+        elif head["do"] == "untrace":
+            self._jobs[string(head["job"])].tracing = None
+
+    def _ask(self, job: str, request: Head, on_answer: OnAnswer) -> None:
+        number = next(self._numbers)
+        self._requests[number] = on_answer
+        self._send({"request": request, "number": number, "job": job})
+
+    def _on_denied(self, mirror: Mirror, denial: Denied, thread: int) -> bool:
+        """Tell the node, unless it has asked itself; return whether it was told."""
+        is_nodes = os.path.exists(f"/proc/{os.getppid()}/task/{thread}")
+        if is_nodes and denial.why != FOREIGN:  # It would meet that in every run.
+            return False
+        self._denials.write(b".")
+        for key, job in self._jobs.items():
+            if mirror in job.trees:
+                job.is_stale |= denial.why == CHANGED
+                if denial.why == CHANGED and not job.index.scope.is_data(denial.path):
+                    job.outdated.add(mirror)
+                event = {"denied": denial.why, "path": denial.path, "job": key}
+                self._send({**event, "pids": _ancestry(thread)})
+        return True
+
+    # --- jobs -------------------------------------------------------------------------
+
+    def _begin(self, key: str, head: Head) -> None:
+        job = self._jobs.pop(key, None)
+        if job is not None and job.is_stale and not job.runs:
+            self._drop(*job.trees)
+            job = None
+        job = self._jobs[key] = job or self._new_job(key, head)
+        if job.machine is not None and job.machine.mirror in job.outdated:
+            self._equip(job, None, is_full=True)  # The runs in progress keep theirs.
+        job.runs += 1
+        if head["trace"]:
+            with suppress(OSError, ValueError):
+                job.use_trace(string(head["trace"]))
+        if job.waiting is None:
+            self._answer_begin(job, head["id"])
+        else:
+            job.waiting.append(partial(self._answer_begin, job, head["id"]))
+        idle = [name for name, each in self._jobs.items() if not each.runs]
+        for name in idle[:-IDLE_JOBS_MAX]:
+            self._drop(*self._jobs.pop(name).trees)
+
+    def _answer_begin(self, job: ViewJob, number: object) -> None:
+        machine = job.machine.path if job.machine else ""
+        paths = {"directory": job.directory, "machine": machine}
+        paths["denials"] = self._denials.name
+        plan = {"steps": job.plan.steps, "staying": job.plan.staying}
+        self._send({"id": number, "waited": self._waited_s, **plan, **paths})
+
+    def _end(self, job: ViewJob | None, head: Head) -> None:
+        for trees in self._mounts:
+            trees.stop_pack_fetches()
+        for mirror in job.mirrors if job else ():
+            mirror.report_reads()
+        if job is not None and head["usage"]:
+            job.report_use(head["usage"])
+        gaps = job.coverage.gaps(job.mirrors, job.supply.trace) if job else TraceGaps()
+        trace = job and job.supply.trace and job.supply.trace.path
+        data = job is not None and job.coverage.has_read_data
+        coverage = {"gaps": gaps, "in": trace, "has_read_data": data}
+        whole = job.mostly_read(sequence(head.get("in parts", []))) if job else {}
+        self._send(
+            {"id": head["id"], "waited": self._waited_s, "whole": whole, **coverage}
+        )
+
+    def _trace(self, key: str, head: Head) -> None:
+        job = self._jobs.get(key)
+        if job is None or job.is_stale or job.directory != head["directory"]:
+            raise OSError("the job's mirrors are gone")
+        if head["trace"]:
+            job.use_trace(string(head["trace"]))
+        elif job.supply.trace and not os.path.exists(job.supply.trace.path):
+            job.supply.trace = None
+        gaps = job.coverage.gaps(job.mirrors, job.supply.trace)
+        if not head["path"] or (head["trace"] and not gaps.has_programs):
+            return self._send({"id": head["id"], "gaps": gaps})
+        tracing = job.tracing = job.tracing or Tracing(job.mirrors, job.supply)
+        if tracing.fetch_more():
+            self._tracings[tracing] = head["id"]
+        else:
+            tracing.write(string(head["path"]))
+            self._send({"id": head["id"], "is_written": True})
+
+    def _drop(self, *mirrors: Mirror) -> None:
+        for mirror in mirrors:
+            for trees in self._mounts:
+                trees.drop(mirror)
+
+    def _new_job(self, key: str, head: Head) -> ViewJob:
+        changes = mapping(head["changes"]).items()
+        index = (
+            _index_at(string(head["index"]))
+            .as_mounted()
+            .amended(
+                {path: entries.parse_row(row) if row else None for path, row in changes}
+            )
+        )
+        scope, is_full, is_local = (
+            index.scope,
+            flag(head["is_full"]),
+            flag(head["is_local"]),
+        )
+        planner, top = self.planner, scope.directory
+        if is_local and not os.path.isdir(top):  # A mount point would pass for it.
+            raise OSError("the directory has been moved or removed")
+        plan = (
+            planner.full_view(scope)
+            if is_full
+            else planner.directory_view(scope, is_local)
+        )
+        job = ViewJob(
+            index, plan, MirrorSource(partial(self._ask, key), scope, is_local)
+        )
+        job.series = string(head["series"])
+        job.supply.since_ns = entries.whole(head["since"])
+        job.supply.has_label = flag(head["has_label"])
+        folders = {f"{top}/{p}".rstrip("/"): each for p, each in index.folders.items()}
+        mirror = Mirror(job.supply, self._cache, plan.points, folders)
+        copied = {f"{top}/{path}" for path in index.followed}
+
+        def follows(path: str) -> bool:  # Where it is possible, a link stays a link.
+            return path in copied or not (is_full or is_local)
+
+        job.mirrors.append(mirror)
+        job.supply.packs = self._packs
+        has_programs = any(each.startswith(top + "/") for each in scope.prefixes)
+        trees = self._programs if is_full and has_programs else self._data
+        shown = ShownTree(mirror, top, follows, False, string(head["native_code"]))
+        job.directory = trees.show(shown)
+        if flag(head["may_gain_rights"]) and os.geteuid() and not is_full:
+            self._add_stand_ins(job)
+        earlier = self._earlier_like(job) if is_full else None
+        if earlier is None or earlier.machine is None:
+            self._equip(job, None, is_full)
+        else:
+            self._inherit(job, earlier, earlier.machine)
+        return job
+
+    def _inherit(self, job: ViewJob, earlier: ViewJob, machine: MachineTree) -> None:
+        """Give a job the mirror of an idle one, without what has changed."""
+        self._jobs = {k: each for k, each in self._jobs.items() if each is not earlier}
+        mirror = machine.mirror
+        self._drop(*(each for each in earlier.trees if each is not mirror))
+        if job.series and job.series == earlier.series:
+            job.successes = earlier.successes
+        else:
+            mirror.add_use_to(Footprint())  # That was another job's.
+
+        def on_answer(answer: Head, body: bytes) -> None:
+            with suppress(KeyError, OSError):
+                if "/" not in sequence(answer["changed"]):
+                    self._programs.withdraw(
+                        mirror, mirror.forget(answer, job.plan.points)
+                    )
+                    return self._equip(job, machine, is_full=True)
+            self._drop(mirror)
+            self._equip(job, None, is_full=True)
+
+        job.supply.ask(mirror.hand_over(job.supply), on_answer)
+
+    def _add_stand_ins(self, job: ViewJob) -> None:
+        """Let a directory view notice the machine's set-id programs."""
+        prefixes = job.index.scope.prefixes if job.supply.is_local else ()
+        folders = [each + end for each in prefixes for end in ("", "/bin", "/sbin")]
+        programs = privileged.programs_in([*os.get_exec_path(), *SYSTEM_PATH, *folders])
+        job.stand_ins = Mirror(
+            job.supply, self._cache, (), privileged.as_tree(programs)
+        )
+        top = self._data.show(ShownTree(job.stand_ins, "/", lambda path: False, True))
+        steps = [["bind if there", top + path, path] for path in programs]
+        job.plan = job.plan._replace(steps=[*steps, *job.plan.steps])
+
+    def _earlier_like(self, job: ViewJob) -> ViewJob | None:
+        scope, awaited = job.index.scope, self._programs.awaited()
+        for each in reversed(list(self._jobs.values())):
+            if each.machine is None or each.runs or each.is_stale or each.tracing:
+                continue
+            other, mirror = each.index.scope, each.machine.mirror
+            if job.series and job.series == each.series:  # Each call names other files.
+                is_alike = _setting_of(scope) == _setting_of(other)
+            else:
+                is_alike = (scope, job.plan.points) == (other, each.plan.points)
+            is_idle = not (mirror.is_fetching or mirror in awaited)
+            if is_alike and is_idle and len(mirror.seen) <= CHECKED_MAX:
+                return each
+        return None
+
+    def _equip(self, job: ViewJob, machine: MachineTree | None, is_full: bool) -> None:
+        """Give a job the mirror of its machine, and let its runs begin."""
+        if machine is not None:
+            job.is_cold = False
+        elif is_full:
+            mirror = Mirror(job.supply, self._cache, job.plan.points, {})
+            for path in places.NODES_FILES:
+                with suppress(OSError), open(path, "rb") as file:
+                    mirror.own_files[path] = file.read()
+            tree = ShownTree(mirror, "/", lambda path: False, True)
+            machine = MachineTree(mirror, self._programs.show(tree), set())
+        if machine is not None:
+            job.machine = machine
+            job.mirrors.append(machine.mirror)
+            if not machine.mirror.seen:
+                first = map(places.descent, _first_folders(job.index.scope))
+                machine.mirror.expect({"/"}.union(*first))
+        waiting, job.waiting = job.waiting or [], None
+        for answer in waiting:
+            answer()
+
+
+def _setting_of(scope: Scope) -> object:
+    """Return what decides how a machine's files are shown, and which are private."""
+    return scope.home, scope.prefixes, scope.consent, scope.own, scope.caseless
+
+
+def _first_folders(scope: Scope) -> list[str]:
+    """Return the folders into which almost any task looks at its start."""
+    libraries = "/usr/lib/" + getattr(sys.implementation, "_multiarch", "locale")
+    return [
+        *("/etc", "/usr/bin", "/usr/sbin", "/usr/lib64", "/usr/share/locale", "/var"),
+        *("/usr/lib/locale/C.utf8/LC_MESSAGES", f"{libraries}/gconv"),
+        *(f"{prefix}/bin" for prefix in scope.prefixes),
+        os.path.dirname(scope.directory),
+    ]
+
+
+def _ancestry(pid: int) -> list[int]:
+    """Return a process's ancestors and their sessions; one is its run's parent."""
+    pids: list[int] = []
+    with suppress(IndexError, OSError):
+        while pid > 1:
+            with open(f"/proc/{pid}/stat", "rb") as file:
+                fields = file.read().rpartition(b")")[2].split()
+            pid = int(fields[1])
+            pids += pid, int(fields[3])
+    return pids
+
+
+def _try_overlay(own: NodeFolders, scratch: str) -> None:
+    """Mount one like a run's, and remove a file from it."""
+    lower = f"{own.state}/views/stage/trial"
+    upper, work, point = (f"{scratch}/{name}" for name in ("upper", "work", "point"))
+    os.mkdir(scratch)
+    try:
+        for path in (lower, f"{lower}/folder", upper, work, point):
+            os.mkdir(path)
+        namespaces.overlay(lower, upper, work, point)
+        os.rmdir(f"{point}/folder")
+        os.mkdir(f"{point}/folder")
+        os.getxattr(f"{upper}/folder", "user.overlay.opaque")
+    finally:
+        with suppress(OSError):
+            namespaces.call("umount2", point, namespaces.MNT_DETACH)
+        remove_tree(scratch)
+
+
+def _try_listening() -> None:
+    """Without a listener, nobody would notice the renames that a view refuses."""
+    from node.kernel.rename_filter import (
+        listen,
+    )  # It would slow the start of every view.
+
+    os.close(listen())
+
+
+def main(arguments: list[str]) -> int:
+    """Serve: VERSION STATE PROGRAM TEMPORARY UID GID TRIAL. With a TRIAL, only try."""
+    version, state, program, temporary, uid, gid, trial = arguments
+    node, own = socket.socket(fileno=0), NodeFolders(state, program, temporary)
+    ids = int(uid), int(gid)
+    os.chdir("/")
+    os.umask(0o077)
+    # If it has been stopped, it could not notice that its node is gone.
+    namespaces.call("prctl", PR_SET_PDEATHSIG, int(signal.SIGCONT), 0, 0, 0)
+    obstacle = "its program has been replaced; restart it"
+    try:
+        if version != VERSION:
+            raise OSError
+        obstacle = abilities.namespace_obstacle()
+        is_root = os.geteuid() == 0 and ids[0] == 0
+        namespaces.make_namespaces(None if is_root else ids)
+        server = ViewServer(node, own)
+        if trial:
+            obstacle = abilities.NO_OVERLAY
+            _try_overlay(own, trial)
+            obstacle = abilities.NO_LISTENER
+            _try_listening()
+    except OSError:
+        node.sendall(framed({"ready": obstacle}))
+        return 0
+    try:
+        with suppress(ConnectionError):
+            node.sendall(framed({"ready": ""}))
+            if not trial:
+                server.run()
+    finally:
+        server.planner.close()
+    return 0

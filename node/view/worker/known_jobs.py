@@ -1,0 +1,70 @@
+"""What a node remembers about a job while it runs its tasks."""
+
+from __future__ import annotations
+
+import os
+import stat
+from typing import Mapping, Sequence
+
+from node.contents.manifest import Entry, Kind
+from node.view.directory_index import DirectoryIndex
+from node.view.entries import FileRow
+from node.view.worker.caller_link import CallerLink, NestedLink
+from node.view.worker.withheld_inputs import WithheldInputs
+from records.needs import File
+
+BATCH_FIRST = 16
+MODE_BITS = {
+    Kind.FILE: stat.S_IFREG,
+    Kind.DIRECTORY: stat.S_IFDIR,
+    Kind.LINK: stat.S_IFLNK,
+}
+
+
+class Amendment:
+    """The results of earlier tasks, as changes to the index of a job's directory."""
+
+    def __init__(self, earlier: Mapping[str, Entry]) -> None:
+        self.earlier = earlier
+        self.rows = {path: _row_of(entry) for path, entry in earlier.items()}
+        self.key = hash(frozenset(self.rows.items()))
+
+
+class KnownJob:
+    """What this node remembers about a job while it runs its tasks.
+
+    `caller` leads to its submitter, and `home` to the node that has its directory.
+    """
+
+    def __init__(
+        self, index: DirectoryIndex, since_ns: int, caller: CallerLink, home: CallerLink
+    ) -> None:
+        self.key, self.index = os.urandom(8).hex(), index.as_mounted()
+        self.since_ns, self.caller, self.home = since_ns, caller, home
+        self.ask = caller.ask if home is caller else NestedLink(home, caller, index).ask
+        self.missed_once: set[str] = set()  # by its tasks here
+        self.missed_often: set[str] = set()
+        self.lent: set[str] = set()  # see lending.direct_steps
+        # Lent files: where, at an offset; or a digest and AT_CALLER.
+        self.stored: dict[str, tuple[str, int]] = {}
+        self.is_outdated = False  # Its next run needs a view that has cached nothing.
+        self.hides_inputs = False  # Its view does not show all that was sent.
+        # What a server has been told of those, by its pid and where it shows them.
+        self.told: dict[tuple[int, str], dict[str, tuple[str, int]]] = {}
+        self.written: set[str] = set()  # lent inputs that its tasks here have touched
+        self.rewrites_files = False  # Its tasks write into several existing files.
+        self.suits_layers: dict[str, bool] = {}  # by manifest; see input_layers.py
+        self.batch_length = BATCH_FIRST  # the most tasks that its next batch here gets
+        self.small_files: Sequence[File] | None = None  # once they have been fetched
+        self.is_local = False  # This node sees the same files as the submitter.
+        self.entries: dict[str, Entry] = {}  # for dummies, made once
+        self.withheld = WithheldInputs()  # for a plain workspace at home
+        self.amendment = Amendment({})  # for views; that of the latest run
+
+
+def _row_of(entry: Entry) -> FileRow | None:
+    """Describe an earlier task's result as the caller would."""
+    if entry.kind is Kind.REMOVED:
+        return None
+    mode = MODE_BITS[entry.kind] | entry.mode
+    return FileRow(mode, entry.size, entry.time_ns, target=entry.target)

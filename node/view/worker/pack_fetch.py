@@ -1,0 +1,108 @@
+"""The worker's part in packs: getting those of a job while its view's server starts."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Mapping, Sequence
+
+from node.contents.cached_packs import PACK, CachedPacks
+from node.futures import LoopFuture, spawn
+from node.transfer.downloads import Download
+from node.view.chunk_cache import ChunkCache
+from node.view.entries import whole
+from node.view.packs.pack_file import PackedPages, parse_table
+from node.view.server import local_programs
+from node.view.worker.caller_link import CallerLink
+from node.view.worker.view_parts import ViewParts
+from node.view.worker.view_process import ViewProcess
+from records.checks import DIGEST, flag, sequence, string
+from records.record import Content
+
+RECENT_MAX = 6  # packs of other jobs in which pages are sought too
+# On demand, a piece costs a whole chunk and a round trip.
+LACKING_SHARE = 0.15
+
+
+class PackFetch:
+    """The packs of one usage, for one server. Both futures are always resolved."""
+
+    def __init__(self, parts: ViewParts) -> None:
+        self.folders: LoopFuture[Sequence[object]] = LoopFuture()  # to be listed
+        self.is_exact = False  # known with `folders`: a view has seen the pages read
+        self.done: LoopFuture[None] = LoopFuture()
+        self._loop, self._transfers = parts.loop, parts.transfers
+        self._contents, state = parts.site.contents, parts.config.home
+        self._cached_packs, self._cache = (
+            CachedPacks(state, self._contents),
+            ChunkCache(state),
+        )
+
+    async def run(self, usage: object, caller: CallerLink, server: ViewProcess) -> None:
+        """Get the packs that are worth it, and tell the server."""
+        try:
+            shelved = await self._loop.in_thread(self._cached_packs.packs)
+            recent, tables = shelved[:RECENT_MAX], {}
+            with suppress(KeyError, OSError, ValueError):  # The view can do without.
+                tables = await self._ask(usage, caller, shelved)
+                await self._fetch(tables, recent, caller)
+            held = [p.digest for p in tables if p.digest in self._contents.held]
+            for digest in {*held, *recent}:
+                server.send({"do": "pack", "path": self._contents.path(digest)})
+            for pack, table in tables.items():
+                if table and pack.digest not in held:
+                    server.send({"do": "table"}, table)
+            self._loop.in_thread(self._cached_packs.note, PACK, held)
+        finally:
+            self.folders.resolve(())
+            self.done.resolve(None)
+
+    async def _ask(
+        self, usage: object, caller: CallerLink, held: Sequence[str]
+    ) -> dict[Content, bytes]:
+        head, body = await caller.ask({"ask": "packs", "usage": usage, "held": held})
+        tables = {}
+        for size, digest, length in map(sequence, sequence(head["packs"])):
+            tables[Content(whole(size), DIGEST(digest))] = body[: whole(length)]
+            body = body[whole(length) :]
+        self.is_exact = flag(head["exact"])
+        self.folders.resolve(sequence(head["folders"]))
+        return tables
+
+    async def _fetch(
+        self, tables: Mapping[Content, bytes], recent: Sequence[str], caller: CallerLink
+    ) -> None:
+        absent = {
+            p: t for p, t in tables.items() if p.digest not in self._contents.held
+        }
+        if not absent:
+            return
+        packs = await self._loop.in_thread(self._worthwhile, absent, recent)
+        if not packs:
+            return
+        digests = [pack.digest for pack in packs]
+        head, _ = await caller.ask({"ask": "sources", "packs": digests})
+        for (size, digest), node in zip(packs, map(string, sequence(head["nodes"]))):
+            if node:  # That worker may still be receiving it.
+                download = Download(digest, size, node, is_spare=False)
+                spawn(self._transfers.fetch_directly(download, may_be_relayed=True))
+        for size, digest in packs:
+            await self._transfers.find(digest, size, caller.node, True)
+            self._contents.release([digest])
+
+    def _worthwhile(
+        self, tables: Mapping[Content, bytes], recent: Sequence[str]
+    ) -> list[Content]:
+        """In a thread: leave out the packs whose pages are mostly here."""
+        here, packs = PackedPages(), []
+        for digest in recent:
+            here.add_pack(self._contents.path(digest))
+        for pack, table in tables.items():
+            lacking = 0
+            for file in parse_table(table):
+                for piece in () if local_programs.may_have(*file[:2]) else file.pieces:
+                    name = f"{file.version}.{piece.number}"
+                    if piece.mask & ~here.mask_of(name) and not self._cache.has(name):
+                        lacking += piece.size
+            if lacking > LACKING_SHARE * pack.size and self._contents.has_spare_room():
+                packs.append(pack)
+        return packs

@@ -1,0 +1,101 @@
+"""The node's part in a trace, which is made in the background after a run's end.
+
+The server copies programs one step at a time (tracing.py), for as long as the job goes
+on. The node then announces the trace, and the leader writes it into the runs' records.
+If another worker's trace was first, that one is extended, unless it is enough.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+
+from node.contents.cached_packs import TRACE, CachedPacks
+from node.view.worker.view_parts import UntracedRun, ViewParts
+from node.view.worker.view_process import ViewProcess
+from records.checks import flag, sequence
+from records.ended import MadeTrace
+from records.record import Content, Record
+
+TRACES_MAX = 5  # that one node makes of a job; each is copied to all comrades
+TYPES_MAX = 8  # of values, for each of which one run is recorded as a precedent
+# Before the first step, the run's results leave and a tiny job ends. After the last,
+# the leader decides.
+PAUSE_S = 0.3
+
+
+class TraceMaker:
+    """The traces of the job that a server knows by a key, and shows at a directory."""
+
+    def __init__(
+        self, parts: ViewParts, server: ViewProcess, key: object, directory: str
+    ) -> None:
+        self.is_busy = False
+        self._parts, self._server = parts, server
+        self._job = {"job": key, "directory": directory}
+        self._contents, self._queries = parts.site.contents, parts.queries
+        self._waiting: dict[str, UntracedRun] = {}  # by the type of the value
+        self._latest: Content | None = None
+        self._made = 0
+
+    def add(self, success: UntracedRun) -> None:
+        """Note a run for which `work` is to find or make a trace."""
+        self._latest = max(filter(None, [self._latest, success.trace]), default=None)
+        if len(self._waiting) < TYPES_MAX:
+            self._waiting[os.path.splitext(success.record.value)[1]] = success
+
+    async def work(self, record: Record) -> None:
+        """Continue until no run waits or the job is over. A later run tries again."""
+        self.is_busy = True
+        try:
+            with suppress(OSError):
+                await self._parts.loop.sleep(PAUSE_S)
+                while self._waiting and self._queries.is_unfinished(record):
+                    await self._step(record)
+        finally:
+            self.is_busy, self._waiting = False, {}
+            self._server.send({"do": "untrace", **self._job})
+
+    async def _step(self, record: Record) -> None:
+        base, contents = self._queries.trace_of(record, self._latest), self._contents
+        if base is not None and base.digest not in contents.held:
+            await self._parts.transfers.find(base.digest, base.size, "", True)
+            contents.release([base.digest])
+        # Whether a run's data is in a trace is known only for that of its grant.
+        waiting = self._waiting.items()
+        runs = {t: run for t, run in waiting if run.trace == base or not run.has_data}
+        self._waiting = dict(runs)
+        path = contents.scratch_path() if runs and self._made < TRACES_MAX else ""
+        about = {**self._job, "trace": base and contents.path(base.digest)}
+        answer = await self._server.ask({"do": "trace", "path": path, **about})
+        if "error" in answer:
+            raise OSError(answer["error"])
+        if "gaps" in answer:
+            if base is not None and not any(map(flag, sequence(answer["gaps"]))):
+                self._announce(runs, base, base)
+        elif answer["is_written"]:
+            self._made += 1
+            made = self._latest = await self._parts.loop.in_thread(self._adopt, path)
+            self._announce(runs, base, made)
+            await self._parts.loop.sleep(PAUSE_S)
+            if self._queries.trace_of(record, made) not in (base, made):
+                contents.release([made.digest])  # Another worker was first.
+                return
+        else:
+            return
+        self._waiting = {t: r for t, r in self._waiting.items() if r is not runs.get(t)}
+
+    def _announce(
+        self, runs: dict[str, UntracedRun], base: Content | None, made: Content
+    ) -> None:
+        traces = [MadeTrace(r.record.key, r.run, base, made) for r in runs.values()]
+        self._queries.announce_traces(traces)
+
+    def _adopt(self, path: str) -> Content:
+        try:
+            made = Content(os.path.getsize(path), self._contents.adopt(path))
+        finally:
+            with suppress(FileNotFoundError):  # The store has taken it.
+                os.unlink(path)
+        CachedPacks(self._parts.config.home, self._contents).note(TRACE, [made.digest])
+        return made

@@ -1,0 +1,388 @@
+"""One node's views: its jobs, their servers, and the requests between them.
+
+A node imports this module when it first needs a view, or is asked for a file.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Callable
+
+from node.contents.manifest import Entry
+from node.futures import LoopFuture, spawn
+from node.kernel import processes
+from node.running.interfaces import LackRecorder
+from node.view import abilities
+from node.view.caller.file_service import HOME, FileService
+from node.view.chunk_cache import ChunkCache, inflate
+from node.view.directory_index import DirectoryIndex, ParentTask, read_index
+from node.view.entries import CHUNK_BYTES, FOREIGN
+from node.view.packs.usages import Usage, usage_of
+from node.view.view_frames import Head
+from node.view.worker.caller_link import NO_ANSWER, CallerLink, JobClaim
+from node.view.worker.known_jobs import KnownJob
+from node.view.worker.view_parts import UntracedRun, ViewParts
+from node.view.worker.view_process import ENDED, ViewProcess
+from records.checks import mapping, sequence, string
+from records.compat import NamedTuple, Protocol
+from records.ended import Lack
+from records.needs import File
+from records.record import Record
+from records.submitter import DIRECTORY_NAME
+from records.ways import Way
+
+if TYPE_CHECKING:
+    from node.view.worker.pack_fetch import PackFetch
+    from node.view.worker.trace_maker import TraceMaker
+
+WATCHED_RUNS, WATCH_S = 3, 0.04  # so many of a job's runs at home, after this long
+IDLE_S = 10.0  # after its last run, a view ends
+COMPILER_IDLE_S = 45.0  # ... if it has another machine's compiler; a build has pauses
+JOB_S = 600.0  # after the last start of a run, the jobs are forgotten
+JOBS_MAX = 8  # that are remembered besides those with runs
+USAGES_MAX = 32  # whose packs a server is known to have
+
+
+class SentBegin(NamedTuple):
+    """A `begin` that was sent to a server. It serves one run after another."""
+
+    request: Head
+    answer: LoopFuture[Head]
+    denials: int  # how many the server had reported before
+    waited_s: float | None = None  # the server's count at the end of its last run
+
+
+class BatchInView(Protocol):
+    """A batch of runs in a view; see node/runs/view_session.py."""
+
+    caller: str  # the lasting id of its submitter
+    compiles: bool
+    recorder: LackRecorder
+
+    def belongs_to(self, view_key: object) -> bool:
+        """Return whether the server knows its job by a key."""
+
+    def on_denied(self, why: str, path: str) -> None:
+        """Learn that the caller has not supplied a path."""
+
+    def on_waiting(self, is_waiting: bool) -> None:
+        """Learn whether its job is waiting for the caller's files now."""
+
+    def as_parent(self, lasting_id: str) -> ParentTask | None:
+        """Return what it hands down to the tasks that it adds on this node."""
+
+
+class ServedJob:
+    """A job of one server. It does not refer to the job's index, which is large."""
+
+    def __init__(self, job: KnownJob) -> None:
+        self.ask = job.ask
+        self.has_packs = False
+        self.watched_runs = 0
+
+    def on_primed(self) -> None:
+        """Learn that the server has its packs."""
+        self.has_packs = True
+
+
+class CallersView:
+    """The server for one caller, and its runs.
+
+    The admission of a run that has ended serves the next run that would ask the same,
+    unless the server has denied anything: a new `begin` may then get a fresh mirror.
+    """
+
+    def __init__(
+        self, parts: ViewParts, ids: tuple[int, int], on_end: Callable[[], object]
+    ) -> None:
+        self.runs: dict[BatchInView, str] = {}  # each with the key of its job
+        self.jobs: dict[str, ServedJob] = {}  # by key; the most recently used last
+        self.pack_fetches: dict[str, PackFetch] = {}  # by usage
+        self.makers: dict[str, TraceMaker] = {}  # by where their jobs are shown
+        self.idle_s = IDLE_S
+        self._spare: list[SentBegin] = []
+        self._denials = 0
+        self._on_end = on_end
+        self.process = parts.servers.start(ids, self._on_message)
+
+    def attach(self, run: BatchInView, job: KnownJob) -> None:
+        """Add a run, and forget the jobs that the server has long dropped."""
+        self.runs[run] = job.key
+        self.jobs[job.key] = self.jobs.pop(job.key, ServedJob(job))
+        running = set(self.runs.values())
+        for key in [key for key in self.jobs if key not in running][:-JOBS_MAX]:
+            del self.jobs[key]
+        for usage in list(self.pack_fetches)[:-USAGES_MAX]:
+            del self.pack_fetches[usage]
+
+    def admit(self, request: Head) -> SentBegin:
+        """Have the server begin a run."""
+        if self._spare and self._spare[-1].request == request:
+            return self._spare.pop()
+        self._return_spare()
+        return SentBegin(request, self.process.ask(request), self._denials)
+
+    def release(self, admission: SentBegin) -> None:
+        """Undo `admit`."""
+        if admission.waited_s is not None and admission.denials == self._denials:
+            self._spare.append(admission)
+        else:
+            self._return(admission)
+
+    def _return_spare(self) -> None:
+        while self._spare:
+            self._return(self._spare.pop())
+
+    def _return(self, admission: SentBegin) -> None:
+        self.process.send({"do": "leave", "job": admission.request["job"]})
+
+    def _on_message(self, head: Head) -> None:
+        if "request" in head:
+            spawn(self._pass_on(head))
+        elif "waiting" in head:
+            for run in self.runs:
+                run.on_waiting(any(map(run.belongs_to, sequence(head["waiting"]))))
+        elif head:
+            self._denials += 1
+            self._return_spare()
+            self._on_denied(head)
+        else:
+            self._on_end()
+            for run in list(self.runs):
+                run.recorder.note(ENDED, Lack.SERVER)
+
+    def _on_denied(self, head: Head) -> None:
+        """If the process that asked is gone, all runs are repeated, and none fails."""
+        runs = [run for run in self.runs if run.belongs_to(head["job"])]
+        pids, path = sequence(head["pids"]), string(head["path"])
+        askers = [run for run in runs if run.recorder.parent_pid in pids]
+        if head["denied"] == FOREIGN:  # This machine does not suit their job.
+            askers = askers or runs
+        for run in askers:
+            run.on_denied(string(head["denied"]), path)
+        for run in () if askers else runs:
+            run.recorder.note(f"it may have lacked {path}", Lack.SERVER)
+
+    async def _pass_on(self, head: Head) -> None:
+        job = self.jobs.get(string(head["job"]).partition(" ")[0])
+        request = mapping(head["request"])
+        # The next job will be told more folders. A series goes on with what it has.
+        if request["ask"] == "used" and not request["series"]:
+            self.pack_fetches.pop(string(sequence(request["usage"])[0]), None)
+        answer, body = await job.ask(request) if job else (NO_ANSWER, b"")
+        self.process.send({**answer, "do": "answer", "id": head["number"]}, body)
+
+
+class ViewKeeper:
+    """Has the servers for this node's runs, and serves this node's own jobs."""
+
+    def __init__(self, parts: ViewParts) -> None:
+        self._parts, self._loop, self.slots = parts, parts.loop, parts.slots
+        self.state_directory = parts.config.home
+        self.service = FileService(
+            parts.loop, parts.site, self._find_index, parts.config.view, parts.queries
+        )
+        self._jobs: dict[tuple[str, str, int, int, int], KnownJob] = {}
+        self._latest_index: tuple[str, DirectoryIndex | None] = ("", None)
+        self._views: dict[object, CallersView] = {}  # by caller and ids
+        self._view_of: dict[BatchInView, CallersView] = {}
+
+    async def find(self, file: File, node: str) -> bool:
+        """Get a content into the store, as fresh; return whether that worked."""
+        found = await self._parts.transfers.find(file.digest, file.size, node, True)
+        return found is not None
+
+    async def assemble(self, entry: Entry, version: str) -> None:
+        """Store a file of which the cache has every chunk, so that it travels once."""
+        cache, contents = ChunkCache(self._parts.config.home), self._parts.site.contents
+        numbers = range(-(-entry.size // CHUNK_BYTES))
+
+        def store() -> None:
+            has_all = all(cache.has(f"{version}.{n}") for n in numbers)
+            if has_all and not contents.lacks(2 * entry.size):
+                pieces = (inflate(cache.stored(f"{version}.{n}")) for n in numbers)
+                contents.keep_as(entry.digest, pieces, entry.size)
+
+        with suppress(OSError):  # The leader then orders a copy, if one fits.
+            await self._loop.in_thread(store)
+
+    async def _find_index(self, digest: str, size: int) -> None:
+        if digest not in self._parts.site.contents.held:
+            await self._parts.transfers.find(digest, size, "", True)
+            self._parts.site.contents.release([digest])
+
+    async def job_of(self, record: Record, run_key: str) -> KnownJob:
+        """Return a task's job. Raises OSError or ValueError."""
+        parts, needs = self._parts, record.needs
+        file, submitter = needs.file(DIRECTORY_NAME), needs.submitter
+        assert file is not None and submitter is not None
+        # A task that waits for others may well need what those have written.
+        since_ns = 0 if needs.queue_conditions else submitter.listed_us * 1000
+        # A view must not mix the parts of a file with a copy that has arrived since.
+        copies = sum(each in parts.site.contents.held for each in needs.data.divisible)
+        key = file.digest, record.label, submitter.listed_us, since_ns, copies
+        if key in self._jobs and self._jobs[key].is_outdated:
+            del self._jobs[key]
+        if key not in self._jobs:
+            self._forget_finished()
+            digest, index = self._latest_index
+            if index is None or digest != file.digest:
+                path = parts.site.contents.path(file.digest)
+                index = await self._loop.in_thread(read_index, path)
+                self._latest_index = file.digest, index
+            claim = JobClaim(file, record.label, since_ns)
+            job = self._jobs.setdefault(key, self._new_job(record, index, claim))
+            job.is_local = submitter.site == abilities.site()
+        job = self._jobs[key] = self._jobs.pop(key)
+        for old in list(self._jobs)[:-JOBS_MAX]:
+            del self._jobs[old]
+        job.caller.node = record.runs[run_key].detail.get("caller", submitter.node)
+        self._loop.timers[self.forget_jobs] = self._loop.clock() + JOB_S
+        return job
+
+    def _forget_finished(self) -> None:
+        """Do this early, since Python seldom returns what its peak has needed."""
+        for key in list(self._jobs):
+            digest, label = key[:2]
+            if not (label and self._parts.queries.may_need(digest)):
+                del self._jobs[key]
+
+    def _new_job(
+        self, record: Record, index: DirectoryIndex, claim: JobClaim
+    ) -> KnownJob:
+        def link_to(lasting_id: str, claim: JobClaim) -> CallerLink:
+            is_home = lasting_id == self._parts.lasting_id
+            at_home = partial(self.service.answer, node=HOME) if is_home else None
+            return CallerLink(self._loop, self._parts.streams, claim, at_home)
+
+        submitter, outer = record.needs.submitter, index.outer
+        assert submitter is not None
+        if outer is None:
+            caller = link_to(submitter.node, claim)
+            return KnownJob(index, claim.since_ns, caller, caller)
+        home = link_to(outer.holder, claim)
+        home.node = record.home.node
+        claim = claim._replace(since_ns=outer.since_ns, is_outer=True)
+        return KnownJob(index, claim.since_ns, link_to(submitter.node, claim), home)
+
+    def parent_at(self, root: str) -> ParentTask | None:
+        """In a thread: return what the run with a `view_root` hands down, if any."""
+        thread = processes.read_process(int(root.split("/")[2]))
+        for run in list(self._view_of):
+            if thread is not None and run.recorder.parent_pid == thread.session:
+                return run.as_parent(self._parts.lasting_id)
+        return None
+
+    def forget_jobs(self) -> None:
+        """Forget all jobs. A run in progress keeps its own."""
+        self._jobs.clear()
+        self._latest_index = "", None
+
+    async def attach(self, run: BatchInView, job: KnownJob, way: Way) -> ViewProcess:
+        """Return the server for a job, and pass its denials on. Raises OSError."""
+        scope, ids = job.index.scope, (os.geteuid(), os.getegid())
+        obstacle = await self._parts.servers.obstacle
+        if obstacle and not (obstacle == abilities.NO_LISTENER and way is Way.LOCAL):
+            raise OSError(f"it cannot mount a view: {obstacle}")
+        ids = (scope.uid, scope.gid) if way is Way.FULL else ids
+        key = run.caller, ids
+        if key not in self._views:
+            on_end = partial(self._views.pop, key)
+            self._views[key] = CallersView(self._parts, ids, on_end)
+        view = self._view_of[run] = self._views[key]
+        view.attach(run, job)
+        view.idle_s = COMPILER_IDLE_S if run.compiles and way is Way.FULL else IDLE_S
+        self._loop.timers.pop(view.process.close, None)
+        return view.process
+
+    async def await_ready(self, server: ViewProcess) -> None:
+        """Wait until a server has mounted its view. Raises OSError."""
+        obstacle = await server.ready
+        if obstacle and obstacle != ENDED:
+            self._parts.servers.on_failed(obstacle)
+        if obstacle:
+            raise OSError(f"it cannot mount a view: {obstacle}")
+
+    def admit(self, run: BatchInView, request: Head) -> SentBegin:
+        """Have the server begin an attached run."""
+        return self._view_of[run].admit(request)
+
+    def detach(self, run: BatchInView, admission: SentBegin | None) -> None:
+        """Undo `attach` and `admit`."""
+        view = self._view_of.pop(run, None)
+        if view is not None:
+            del view.runs[run]
+            if admission is not None:
+                view.release(admission)
+            self._end_if_idle(view)
+            self.service.on_run_over()
+
+    def _end_if_idle(self, view: CallersView) -> None:
+        if not (view.runs or any(maker.is_busy for maker in view.makers.values())):
+            self._loop.timers[view.process.close] = self._loop.clock() + view.idle_s
+
+    # --- packs and traces -------------------------------------------------------------
+
+    def prime(self, run: BatchInView, job: KnownJob, usage: Usage) -> PackFetch | None:
+        """Start getting an attached run's packs, unless its job has them."""
+        view, parts = self._view_of[run], self._parts
+        if view.jobs[job.key].has_packs:
+            return None
+        if usage.key not in view.pack_fetches:
+            from node.view.worker.pack_fetch import PackFetch
+
+            view.pack_fetches[usage.key] = PackFetch(parts)
+            spawn(view.pack_fetches[usage.key].run(usage, job.caller, view.process))
+        view.pack_fetches[usage.key].done.when_done(view.jobs[job.key].on_primed)
+        return view.pack_fetches[usage.key]
+
+    def watch(self, run: BatchInView, job: KnownJob, record: Record) -> None:
+        """Learn from an attached run at home, if it is one of its job's first."""
+        served = self._view_of[run].jobs[job.key]
+        if served.watched_runs < WATCHED_RUNS:
+            served.watched_runs += 1
+            spawn(self._watch(run, job, record))
+
+    async def _watch(self, run: BatchInView, job: KnownJob, record: Record) -> None:
+        def session() -> int:
+            return run.recorder.parent_pid or 0
+
+        await self._loop.sleep(WATCH_S)
+        while run in self._view_of and not session():  # A busy machine starts it late.
+            await self._loop.sleep(WATCH_S)
+        index, usage = record.needs.file(DIRECTORY_NAME), usage_of(record)
+        if index and usage and (session() or self._parts.queries.backlog(record)):
+            from node.view.packs.pack_service import HomeRun
+
+            source = partial(self.service.source, index.digest, index.size, False)
+            home = HomeRun(record, usage, job.index.scope, session, source)
+            await self.service.packs().watch(home)
+
+    def trace(
+        self, run: BatchInView, key: object, shown: str, success: UntracedRun
+    ) -> None:
+        """Start a trace for an attached run, if its job is worth one."""
+        view, record = self._view_of[run], success.record
+        is_granted = "safety" in record.runs[success.run].detail
+        if not (is_granted or self._parts.queries.needs_safety(record)):
+            return
+        if shown not in view.makers:
+            from node.view.worker.trace_maker import TraceMaker
+
+            idle = [name for name, each in view.makers.items() if not each.is_busy]
+            for name in idle[:-JOBS_MAX]:
+                del view.makers[name]
+            view.makers[shown] = TraceMaker(self._parts, view.process, key, shown)
+        view.makers[shown].add(success)
+        if not view.makers[shown].is_busy:
+            spawn(self._trace(view, view.makers[shown], record))
+
+    async def _trace(
+        self, view: CallersView, maker: TraceMaker, record: Record
+    ) -> None:
+        try:
+            await maker.work(record)
+        finally:
+            self._end_if_idle(view)

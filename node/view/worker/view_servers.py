@@ -1,0 +1,77 @@
+"""A node's view servers: whether they can mount at all, and their starts and ends."""
+
+from __future__ import annotations
+
+import os
+from typing import Callable
+
+from node.config.node_settings import Settings
+from node.futures import LoopFuture
+from node.loop import Loop
+from node.view.view_frames import Head
+from node.view.worker.view_process import ViewProcess
+
+EXIT_S = 3.0  # for a server to clean up when its node stops
+
+
+class ViewServers:
+    """`on_failed` is told why there are no views, at the start or later."""
+
+    def __init__(
+        self, loop: Loop, config: Settings, on_failed: Callable[[str], None]
+    ) -> None:
+        self.obstacle: LoopFuture[str] = LoopFuture()  # as the trial found it, or ''
+        self.on_failed = on_failed
+        self._loop, self._config = loop, config
+        self._started: list[ViewProcess] = []
+        # The trial needs the working directory's file system. Users and their tasks
+        # read that directory, so the state directory is the better place.
+        self.tries_in_directory = not _on_one_file_system(config.home, config.directory)
+
+    def start(
+        self, ids: tuple[int, int], on_message: Callable[[Head], None], trial: str = ""
+    ) -> ViewProcess:
+        """Start a server whose tasks have this user and group id. Raises OSError."""
+        temporary = os.path.abspath(os.environ.get("TMPDIR") or "/tmp")
+        folders = self._config.home, self._config.program, temporary
+        server = ViewProcess(self._loop, [*folders, *map(str, ids), trial], on_message)
+        self._started = [each for each in self._started if not each.has_exited]
+        self._started.append(server)
+        return server
+
+    async def try_mounting(self) -> None:
+        """Have a server mount once, and resolve `obstacle`."""
+        config = self._config
+        place = config.directory if self.tries_in_directory else f"{config.home}/views"
+        scratch = f"{place}/.leoronic-trial-{os.urandom(4).hex()}"
+        try:
+            for name in ("views", "views/stage"):  # where every server mounts
+                os.makedirs(f"{config.home}/{name}", 0o700, exist_ok=True)
+            server = self.start((os.geteuid(), os.getegid()), lambda _: None, scratch)
+            obstacle = await server.ready
+            server.close()
+        except OSError:
+            obstacle = "it lacks the space or the processes for a trial"
+        if obstacle:
+            self.on_failed(obstacle)
+        self.obstacle.resolve(obstacle)
+
+    def stop(self) -> None:
+        """End them all, and block until they have exited.
+
+        A server writes bytecode and mount points, and whoever has stopped the node may
+        remove its folders next.
+        """
+        self.on_failed = lambda obstacle: None
+        for server in self._started:
+            server.close()
+        deadline = self._loop.clock() + EXIT_S
+        for server in self._started:
+            server.await_exit(deadline)
+
+
+def _on_one_file_system(first: str, second: str) -> bool:
+    try:
+        return os.stat(first).st_dev == os.stat(second).st_dev
+    except OSError:
+        return False

@@ -1,0 +1,280 @@
+"""What a run has done to its view, read from the upper layers of its overlays.
+
+The upper layer of the directory is the workspace itself, with the prefetch in it.
+The lowest layer is the caller's tree, as the server shows it. All of it may block, and
+raises OSError if the server cannot answer.
+"""
+
+from __future__ import annotations
+
+import os
+import stat
+from contextlib import contextmanager, suppress
+from typing import Collection, Container, Iterator, Mapping, Sequence
+
+from node.contents import git_index
+from node.contents.content_store import digest_of_all, pieces_of
+from node.contents.filesystem import Signature, remove_tree, status_of
+from node.contents.manifest import Entry, InodeFate, Kind, Reach, stat_version
+from node.contents.repositories import is_store
+from node.view.directory_index import DirectoryIndex, Scope
+from node.view.places import is_installation, is_nodes
+from node.view.writes.outside_writes import OutsideWrites
+from node.workspace.changes import KINDS, PlacedEntry
+from node.workspace.turns import in_turn
+
+OPAQUE = "user.overlay.opaque"  # on a directory that hides the one below it
+ORIGIN = "user.overlay.origin"  # on a file that was copied from the lower layer
+NO_INODE = -1
+
+
+def complete_folders(paths: Mapping[str, object], index: DirectoryIndex) -> set[str]:
+    """Return the directories among some paths whose entries are all there."""
+    complete: set[str] = set()
+    for path in sorted(index.folders.keys() & paths.keys(), reverse=True):
+        children = ((f"{path}/{n}", row) for n, row in index.folders[path].items())
+        if all(p in (complete if row.is_directory else paths) for p, row in children):
+            complete.add(path)
+    return complete
+
+
+def seal_complete(
+    top: str, placed: Mapping[str, PlacedEntry], index: DirectoryIndex
+) -> None:
+    """Detach the directories that are in a layer whole from the caller's.
+
+    The server is then never asked about them.
+    """
+    for path in complete_folders(placed, index):
+        with suppress(OSError):  # It is read-only, or no directory.
+            os.setxattr(f"{top}/{path}", OPAQUE, b"y", follow_symlinks=False)
+
+
+def _is_whiteout(status: os.stat_result) -> bool:
+    return stat.S_ISCHR(status.st_mode) and not status.st_rdev
+
+
+@contextmanager
+def _opened_up(path: str, is_live: bool) -> Iterator[bool]:
+    """Let us use a directory for a while; yield whether it was opaque."""
+    mode = stat.S_IMODE(os.lstat(path).st_mode)
+    if mode & 0o700 != 0o700:
+        os.chmod(path, mode | 0o700)
+    try:
+        is_opaque = OPAQUE in os.listxattr(path)
+        if is_opaque and not is_live:
+            os.removexattr(path, OPAQUE)
+        yield is_opaque
+    finally:
+        if mode & 0o700 != 0o700:
+            os.chmod(path, mode)
+
+
+class DirectoryLayer:
+    """Finds the caller's entries, outside the prefetch, that a run changed or removed.
+
+    Afterwards the workspace is an ordinary directory, and `beneath` completes the
+    baseline with which it is compared. `given` are the inputs that the `lowers` have.
+    A layer that `is_live` is still mounted, and stays as it is.
+    """
+
+    def __init__(
+        self,
+        upper: str,
+        lowers: Sequence[str],
+        placed: Collection[str],
+        given: Mapping[str, Entry],
+        is_live: bool = False,
+    ) -> None:
+        self.beneath: dict[str, PlacedEntry] = {}
+        self._upper, self._lowers, self._placed = upper, lowers, placed
+        self._given, self._is_live = given, is_live
+        with in_turn(len(placed)):
+            self._visit("", hides_lower=False, has_lower=True)
+        self._trace_inodes()
+
+    def _trace_inodes(self) -> None:
+        """Find out which of the caller's files the task has written into.
+
+        The overlay marks a copy, but not with its source. So a copy is known to be
+        under its own name only if no other file can have been moved there.
+        """
+        files = [p for p, each in self.beneath.items() if each.entry.kind is Kind.FILE]
+        for path in files:
+            inode = InodeFate.UNKNOWN
+            with suppress(OSError):
+                names = os.listxattr(f"{self._upper}/{path}", follow_symlinks=False)
+                if ORIGIN not in names:
+                    inode = InodeFate.NEW
+                elif len(files) == 1:
+                    inode = InodeFate.SAME
+            self.beneath[path] = self.beneath[path]._replace(inode=inode)
+            if self.beneath[path].entry.stands_in:
+                self._trace_stand_in(path, inode)
+
+    def _trace_stand_in(self, path: str, inode: InodeFate) -> None:
+        """Decide whether a write has gone through a link. A doubt means a backup."""
+        placed, now = self.beneath[path], status_of(f"{self._upper}/{path}")
+        if now is None or not stat.S_ISREG(now.st_mode) or inode is InodeFate.NEW:
+            return
+        entry, look = placed.entry, placed.signature._replace(inode=now.st_ino)
+        if inode is InodeFate.UNKNOWN and entry.reach is Reach.NAMED:
+            entry = entry._replace(reach=Reach.POSSIBLE)
+        self.beneath[path] = placed._replace(entry=entry, signature=look)
+
+    def _below(self, path: str) -> tuple[str, os.stat_result] | None:
+        """Return where a path is in the lower layers, and its status."""
+        for lower in self._lowers if path in self._given else self._lowers[-1:]:
+            status = status_of(f"{lower}/{path}")
+            if status is not None:
+                return f"{lower}/{path}", status
+        return None
+
+    def _names_below(self, folder: str) -> set[str]:
+        lowers = self._lowers[:-1] if folder in self._given else ()
+        paths = (f"{lower}/{folder}" for lower in lowers)
+        names = {
+            name for path in filter(os.path.isdir, paths) for name in os.listdir(path)
+        }
+        return names.union(os.listdir(f"{self._lowers[-1]}/{folder}"))
+
+    def _visit(self, prefix: str, hides_lower: bool, has_lower: bool) -> None:
+        with _opened_up(f"{self._upper}/{prefix}", self._is_live) as is_opaque:
+            hides_lower |= is_opaque
+            if hides_lower and is_store(prefix[:-1]) and prefix[:-1] in self.beneath:
+                lower = f"{self._lowers[-1]}/{prefix}"
+                self._note(prefix[:-1], lower, os.lstat(lower), None)
+            children = list(os.scandir(f"{self._upper}/{prefix}"))
+            if hides_lower and has_lower:
+                hidden = self._names_below(prefix[:-1])
+                for name in hidden.difference(child.name for child in children):
+                    self._note_gone(prefix + name)
+            for child in children:
+                path = prefix + child.name
+                # The workspace compares its own files, so they need no look here.
+                if not (path in self._placed and child.is_file(follow_symlinks=False)):
+                    self._examine(path, hides_lower, has_lower)
+
+    def _examine(self, path: str, hides_lower: bool, has_lower: bool) -> None:
+        now = os.lstat(f"{self._upper}/{path}")
+        if _is_whiteout(now):
+            if not self._is_live:
+                os.unlink(f"{self._upper}/{path}")
+            return self._note_gone(path)
+        is_directory = stat.S_ISDIR(now.st_mode)
+        if path in self._placed and not is_directory:
+            return
+        before = self._below(path) if has_lower else None
+        was_directory = before is not None and stat.S_ISDIR(before[1].st_mode)
+        if was_directory and not is_directory:
+            self._note_gone(path)
+        elif before is not None and path not in self._placed:
+            self._note(path, *before, now)
+        if is_directory:
+            self._visit(path + "/", hides_lower, was_directory)
+
+    def _note_gone(self, path: str) -> None:
+        before = self._below(path)
+        if before is not None and path not in self._placed:
+            self._note(path, *before, None)
+        if before is not None and stat.S_ISDIR(before[1].st_mode):
+            for name in self._names_below(path):
+                self._note_gone(f"{path}/{name}")
+
+    def _note(
+        self, path: str, lower: str, before: os.stat_result, now: os.stat_result | None
+    ) -> None:
+        kind = KINDS[stat.S_IFMT(before.st_mode)]
+        entry = Entry(path, kind, before.st_mode & 0o777, before.st_mtime_ns)
+        inode = NO_INODE if now is None else now.st_ino
+        if path in self._given:  # A copy cannot be told from a new file in its place.
+            entry = self._given[path]
+            inode = inode if kind is Kind.DIRECTORY else NO_INODE
+        elif kind is Kind.LINK:
+            entry = entry._replace(target=os.readlink(lower))
+        elif kind is Kind.FILE:
+            # Opening for writing copies a file up. Any other need not be fetched.
+            digest = stat_version(before.st_size, before.st_mtime_ns)
+            if now and digest == stat_version(now.st_size, now.st_mtime_ns):
+                digest = digest_of_all(pieces_of(lower))
+            entry = entry._replace(size=before.st_size, digest=digest)
+        if now and kind is Kind.FILE and git_index.is_index(path):
+            entry = entry._replace(listing=git_index.listing_at(lower))
+        look = Signature(before.st_mode, inode, before.st_size, before.st_mtime_ns, 0)
+        self.beneath[path] = PlacedEntry(entry, look, lower=lower)
+
+
+class OutsideLayer:
+    """Reduces the upper layer of a full view's root to the new files, which go home.
+
+    `inherited` are the paths that earlier tasks have made there. A layer that
+    `is_live` is still mounted, so it is only examined.
+    """
+
+    def __init__(
+        self,
+        upper: str,
+        lower: str,
+        scope: Scope,
+        inherited: Container[str],
+        is_live: bool = False,
+    ) -> None:
+        self.dropped: list[str] = []  # writes that the user must hear about
+        self.changed = ""  # a path that it changed, removed or installed
+        self.kept: set[str] = set()
+        self._upper, self._lower, self._is_live = upper, lower, is_live
+        self._rules, self._inherited = OutsideWrites(scope), inherited
+        self.has_new_files = self._visit("", has_lower=True)
+
+    def _visit(self, path: str, has_lower: bool) -> bool:
+        with _opened_up(self._upper + path, self._is_live) as is_opaque:
+            if is_opaque and has_lower and path:
+                self._on_change(path)
+            names = os.listdir(self._upper + path)
+            kept = [n for n in names if self._is_kept(f"{path}/{n}", has_lower)]
+            self.kept.update(f"{path}/{name}" for name in kept)
+            for name in () if self._is_live else set(names).difference(kept):
+                remove_tree(f"{self._upper}{path}/{name}")
+        return bool(kept)
+
+    def _is_kept(self, path: str, has_lower: bool) -> bool:
+        now = os.lstat(self._upper + path)
+        before = status_of(self._lower + path) if has_lower else None
+        is_new = before is None or (path in self._inherited and not _is_whiteout(now))
+        if stat.S_ISDIR(now.st_mode):
+            was_directory = before is not None and stat.S_ISDIR(before.st_mode)
+            if not is_new and before is not None and before.st_mode != now.st_mode:
+                self._on_change(path)
+            has_kept = self._visit(path, was_directory)
+            return has_kept or (is_new and not self._rules.is_dropped(path))
+        if is_new and not self._rules.is_dropped(path):
+            return not _is_whiteout(now)
+        if before is None or not self._is_unchanged(path, before, now):
+            self._on_change(path)
+        return False
+
+    def _is_unchanged(
+        self, path: str, before: os.stat_result, now: os.stat_result
+    ) -> bool:
+        copies = self._upper + path, self._lower + path
+        if before.st_mode != now.st_mode or not stat.S_ISREG(now.st_mode):
+            return False
+        if git_index.is_index(path):
+            return len(set(map(git_index.listing_at, copies))) == 1
+        if (before.st_size, before.st_mtime_ns) != (now.st_size, now.st_mtime_ns):
+            return False
+        return len({digest_of_all(pieces_of(copy)) for copy in copies}) == 1
+
+    def _on_change(self, path: str) -> None:
+        scope, is_dropped = self._rules.scope, self._rules.is_dropped(path)
+        if is_dropped and (scope.is_cache(path) or _leads_to_node(self._upper + path)):
+            return
+        if is_dropped and not is_installation(path, scope.home):
+            self.dropped.append(path)
+        else:
+            self.changed = self.changed or path
+
+
+def _leads_to_node(path: str) -> bool:
+    """Return whether a path is a link that would mean nothing on another machine."""
+    return os.path.islink(path) and is_nodes(os.readlink(path))

@@ -1,0 +1,137 @@
+"""This node's workspaces, and the manifests that their runs have read.
+
+Each workspace has a thread of its own, so a large copy holds up no other run. While
+more tasks are waiting, the workspace and its thread are kept for a moment, because the
+job's next task usually follows at once and needs the same files.
+"""
+
+from __future__ import annotations
+
+import threading
+from functools import lru_cache
+from typing import Hashable, Sequence
+
+from node.contents.manifest import Manifest
+from node.workspace.earlier_results import EarlierResults
+from node.workspace.layout import Layout
+from node.workspace.loading import load_manifest
+from node.workspace.lower_layers import LowerLayer, SharedLayer, SharedLayers
+from node.workspace.run_files import LINGER_LARGE_S, RunFiles
+from node.workspace.workspace import WorkspaceDirectory
+
+LINGER_S = 0.3  # a small idle workspace waits this long for the next task
+MANIFESTS_MAX = 256  # of inputs, kept parsed; neighbours in a job share theirs
+MANIFESTS_S = 5.0  # after the last workspace has gone, parsed manifests go too
+
+
+class ReusableWorkspace:
+    """A workspace, with the thread that works on it.
+
+    The workspace is the slot's private folder itself, or `inner` within that.
+    """
+
+    def __init__(self, slots: ReusableWorkspaces, name: str, inner: str) -> None:
+        files = slots.files
+        self.name, self.job = name, ""
+        self.folder = files.folder_of(name)
+        self.workspace = WorkspaceDirectory(self.folder + inner, files.contents)
+        self.thread = files.loop.thread()
+        self.layout: Layout | None = None  # of the latest run
+        self.is_noted = False  # so that it is removed after a crash
+        # In a view, the layers beneath the workspace.
+        self.own = LowerLayer(WorkspaceDirectory(self.folder + "/own", files.contents))
+        self._shared: SharedLayer | None = None
+        self._slots = slots
+
+    @property
+    def is_slow_to_build(self) -> bool:
+        """Whether it has many files, or a large one."""
+        return self.workspace.is_slow_to_build or self._has_slow_layer()
+
+    @property
+    def is_slow_to_remove(self) -> bool:
+        """Whether its removal would be a noticeable part of a task's time."""
+        return self.workspace.is_slow_to_remove or self._has_slow_layer()
+
+    def _has_slow_layer(self) -> bool:
+        layers = filter(None, (self.own, self._shared))
+        return any(layer.directory.is_slow_to_build for layer in layers)
+
+    def shared(self, source: Hashable) -> SharedLayer:
+        """In the thread: return the layer for a source, and let go of any other."""
+        if self._shared is None or self._shared.source != source:
+            self._release_shared()
+            self._shared = self._slots.shared_layers.take(source, self.name)
+        return self._shared
+
+    def _release_shared(self) -> None:
+        layer, self._shared = self._shared, None
+        if layer is not None:
+            self._slots.shared_layers.release(layer)
+
+    def remove(self) -> None:
+        """In the thread: remove its folder."""
+        self._slots.files.copies.remove(self.name)
+        self._release_shared()
+
+    def retire(self) -> None:
+        """Remove it, once its thread has finished what it is doing."""
+        self._slots.forget(self)
+        self.thread.do(self.workspace.release)
+        self.thread.do(self.workspace.dummies.close)
+        self.thread.do(self.remove)
+        self.thread.close(0)
+
+
+class ReusableWorkspaces:
+    """The workspaces among some `files`."""
+
+    def __init__(self, files: RunFiles, chains: EarlierResults) -> None:
+        self.files, self.chains, self._loop = files, chains, files.loop
+        self.shared_layers = SharedLayers(files)
+        self._idle: list[ReusableWorkspace] = []
+        self._load_manifest = lru_cache(MANIFESTS_MAX)(load_manifest)
+        self._loading = threading.Lock()  # A job's first runs all want the same one.
+
+    def take(self, name: str, jobs: Sequence[str], inner: str) -> ReusableWorkspace:
+        """Return an idle workspace of one of these jobs, best first, or a new one."""
+        self._loop.timers.pop(self.forget_manifests, None)
+        idle = {slot.job: slot for slot in self._idle}
+        for slot in filter(None, map(idle.get, jobs)):
+            self._idle.remove(slot)
+            del self._loop.timers[slot.retire]
+            return slot
+        slot = ReusableWorkspace(self, name, inner)
+        self.files.threads.add(slot.thread)
+        return slot
+
+    def park(self, slot: ReusableWorkspace, job: str) -> None:
+        """Keep a workspace for the next task of a job."""
+        slot.job = job
+        self._idle.append(slot)
+        linger_s = LINGER_LARGE_S if slot.is_slow_to_build else LINGER_S
+        self._loop.timers[slot.retire] = self._loop.clock() + linger_s
+
+    def retire_idle(self) -> None:
+        """Remove all idle workspaces: they may be in the user's way."""
+        for slot in list(self._idle):
+            slot.retire()
+
+    def forget(self, slot: ReusableWorkspace) -> None:
+        """Forget a workspace that is being removed."""
+        self.files.threads.discard(slot.thread)
+        if slot in self._idle:
+            self._idle.remove(slot)
+            self._loop.timers.pop(slot.retire, None)
+        if not self.files.threads:
+            self._loop.timers[self.forget_manifests] = self._loop.clock() + MANIFESTS_S
+
+    def forget_manifests(self) -> None:
+        """Let go of all manifests that have been read."""
+        self._load_manifest.cache_clear()
+        self.chains.forget()
+
+    def read_manifest(self, digest: str) -> Manifest:
+        """In a thread: return a stored manifest, which is read only once."""
+        with self._loading:
+            return self._load_manifest(self.files.contents.path(digest))

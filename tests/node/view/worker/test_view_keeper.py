@@ -1,0 +1,89 @@
+"""What the runs of a job cost their view's server, and whom its denials concern."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from node.futures import LoopFuture
+from node.software.missing_programs import SoftwareCheck
+from node.view.worker.view_keeper import CallersView
+from records.ended import Lack
+
+
+class RecordingServer:
+    def __init__(self):
+        self.heard = []
+
+    def start(self, ids, on_message):
+        self.say = on_message
+        return self
+
+    def ask(self, head):
+        self.send(head)
+        return LoopFuture()
+
+    def send(self, head):
+        self.heard.append("{do} {job}".format(**head))
+
+
+@pytest.fixture
+def view():
+    return CallersView(SimpleNamespace(servers=RecordingServer()), (0, 0), bool)
+
+
+def begin(view, job):
+    return view.admit({"do": "begin", "job": job})
+
+
+def end(view, admission):
+    view.release(admission._replace(waited_s=0.0))
+
+
+def test_one_admission_serves_a_jobs_runs_until_another_job_begins(view):
+    for job in "aaab":
+        end(view, begin(view, job))
+    assert view.process.heard == ["begin a", "leave a", "begin b"]
+
+
+def test_the_admission_of_a_run_that_never_started_is_not_reused(view):
+    view.release(begin(view, "a"))
+    begin(view, "a")
+    assert view.process.heard == ["begin a", "leave a", "begin a"]
+
+
+def test_no_admission_is_reused_after_a_denial(view):
+    running = begin(view, "a")
+    end(view, begin(view, "a"))
+    view.process.say({"denied": "changed", "path": "/x", "job": "a", "pids": []})
+    end(view, running)
+    begin(view, "a")
+    assert view.process.heard[2:] == ["leave a", "leave a", "begin a"]
+
+
+class Batch:
+    def __init__(self, view, parent_pid=None):
+        self.recorder = SoftwareCheck(bool)
+        if parent_pid:
+            self.recorder.parent_pid = parent_pid
+        view.runs[self] = "job"
+
+    def belongs_to(self, key):
+        return True
+
+    def on_denied(self, why, path):
+        self.recorder.note(path, Lack.VERSION)
+
+
+def lacks_after_a_denial(view, pids):
+    runs = Batch(view, 70), Batch(view, 80), Batch(view)  # The last has not begun.
+    view.process.say({"denied": "changed", "path": "/x", "job": "a", "pids": pids})
+    return [run.recorder.void and run.recorder.void.kind for run in runs]
+
+
+def test_a_denial_concerns_only_the_run_that_asked(view):
+    """The session of a child of init may have the number 0."""
+    assert lacks_after_a_denial(view, [70, 70, 1, 0]) == [Lack.VERSION, None, None]
+
+
+def test_no_run_fails_for_the_denial_of_an_unknown_process(view):
+    assert lacks_after_a_denial(view, []) == [Lack.SERVER] * 3

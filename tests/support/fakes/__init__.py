@@ -1,0 +1,1 @@
+"""Parts of a node that run inside the test's process, without sockets."""

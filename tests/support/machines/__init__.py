@@ -1,0 +1,1 @@
+"""Machines in network namespaces, in containers or under emulation."""

@@ -1,0 +1,1 @@
+"""Scripts for the Python pool and for Snakemake, and the code that runs them."""

@@ -1,0 +1,1 @@
+"""Sample data, and command lines with known results."""

@@ -1,0 +1,1 @@
+"""Earlier releases, packages and updates."""
