@@ -377,7 +377,7 @@ class Comrade(Machine[Core]):
     async def _on_hand_over(
         self, stream: Stream, contents: list[tuple[int, str]]
     ) -> net.Fields:
-        """Fetch large outputs from a borrowed node, which will not keep them."""
+        """Fetch large outputs from an untrusted node, which will not keep them."""
         for size, digest in contents:
             if not DIGEST.fullmatch(digest):
                 raise ValueError("that is not a digest")

@@ -47,6 +47,7 @@ from records.compat import Protocol
 from records.ended import Ended
 from records.features import level_of
 from records.keys import run_order
+from records.node_properties import has_little_storage
 from records.record import Record
 from records.ways import disk_of_run
 
@@ -123,7 +124,7 @@ class Sandbox:
             loop, config.directory, self._folder, store, self._on_trouble
         )
         self._guard: StorageGuard | None = None
-        if config.diskless:
+        if has_little_storage(executor.offer):
             self._guard = StorageGuard(loop, config.directory, lambda: bool(self.runs))
         self._judge = Judge(
             loop, executor.killed, self.program_detector, self.disks, self._guard

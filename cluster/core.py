@@ -74,8 +74,8 @@ class Core(Node):
         self.members = Membership(facts, self)
         self.replicas.hears = self.members.hears
         self.replicas.need_of = self._need_of
-        self.replicas.is_diskless = self.members.is_diskless
-        self.replicas.stores_in_memory = me.is_diskless
+        self.replicas.is_durable = self.members.is_durable
+        self.replicas.stores_in_memory = not self.members.is_durable(me.node_id)
         self.scheduler = Scheduler(queue, search, inventory)
         self.chains, self.inputs = self.scheduler.chains, self.scheduler.inputs
         self.inputs.unneeded_listeners.append(self._on_unneeded)

@@ -5,7 +5,7 @@ They would if all of these hold for each of them:
 1. A comrade on another machine has its record, its inputs and its job's trace.
 2. It waits for no other task, whose needs and results are not known yet.
 3. The table of rules lets another machine run it while this one is away. That machine
-   takes tasks, and is not borrowed.
+   takes tasks, and is permanent.
 4. If it was added here, it may need files or programs that its line does not name. So a
    task of its job has already succeeded in each way in which it may run, and none has
    needed more than was sent or traced. Programs load other parts for other types of
@@ -15,8 +15,9 @@ They would if all of these hold for each of them:
 
 A task that needs more than the earlier ones did cannot be foreseen. It waits.
 
-Diskless comrades count for 1 only if no other one stays. The user is told if they alone
-would keep or run some task, since a power cut would then undo or stop the work.
+Comrades that store in memory count for 1 only if no other one stays. The user is told
+if they alone would keep or run some task, since a power cut would then undo or stop the
+work.
 """
 
 from __future__ import annotations
@@ -190,8 +191,8 @@ class Departure:
         self._core, self._writer = core, writer
         self._staying: dict[str, Worker] = {}  # by writer
         self._keepers: set[str] = set()  # the comrades among them
-        self._in_memory = False  # those are diskless
-        self.relies_on_diskless = False  # in the last answer
+        self._in_memory = False  # those have no durable storage
+        self.relies_on_memory = False  # in the last answer
         self.why = ""  # the machine must stay on, in the last answer
         # The tasks that a keeper has. Their later changes may still be on the way.
         self._copied: set[str] = set()
@@ -209,7 +210,7 @@ class Departure:
 
     def _answer(self, unfinished: Iterable[Record]) -> _Decision:
         self._look_around()
-        self.relies_on_diskless = self._in_memory
+        self.relies_on_memory = self._in_memory
         if not self._keepers:
             return _NO_KEEPER if self._staying else _Decision(PowerOffAnswer.ALONE)
         uncopied = ""
@@ -241,7 +242,9 @@ class Departure:
         }
         staying = self._staying.values()
         keepers = {w.writer for w in staying if not (w.clairvoyant or w.stuck)}
-        with_disks = {writer for writer in keepers if not workers[writer].is_diskless}
+        with_disks = {
+            writer for writer in keepers if workers[writer].has_durable_storage
+        }
         keepers, self._in_memory = with_disks or keepers, not with_disks
         if not keepers >= self._keepers:
             self._copied.clear()
@@ -290,7 +293,7 @@ class Departure:
         fitting = self._fitting(context, record)
         if not fitting:  # With a trace, they may fit as they do while the caller is on.
             return _UNTRACED if self._fitting(scheduler, record) else _ONLY_HERE
-        self.relies_on_diskless |= all(p.worker.is_diskless for p in fitting)
+        self.relies_on_memory |= not any(p.worker.has_durable_storage for p in fitting)
         if (
             record.line is None
             and record.state is State.WAITING
@@ -312,7 +315,7 @@ class Departure:
         running = {record.runs[key].worker for key in record.living()}
         fitting = []
         for worker in self._staying.values():
-            if worker.is_open and not worker.lease:
+            if worker.is_open and worker.is_permanent:
                 pairing = Pairing(context, worker, record, self._core.now)
                 # A worker stops reporting the conditions of a task once that runs.
                 if pairing.passes(SOFTWARE if worker.writer in running else FIT):
@@ -340,7 +343,7 @@ def _needs_caller(scheduler: Scheduler, record: Record) -> bool:
     others = {w.writer: w for w in scheduler.workers.values() if w is not caller}
     context = cast(RuleContext, _ContextWithout(scheduler, others))
     pairings = (
-        Pairing(context, w, record, 0.0) for w in others.values() if not w.lease
+        Pairing(context, w, record, 0.0) for w in others.values() if w.is_permanent
     )
     return not any(
         p.passes(rules) and not (_outgrows_trace(scheduler, p) or _loses_packages(p))
@@ -349,9 +352,10 @@ def _needs_caller(scheduler: Scheduler, record: Record) -> bool:
 
 
 def _loses_packages(pairing: Pairing) -> bool:
-    """Without a trace, a pool's task tries the node's packages, and may well fail."""
-    is_pools = pairing.remote_submitter is not None and pairing.remote_submitter.is_pool
-    is_cut_off = is_pools and pairing.choice is CALLER_IS_AWAY
+    """Without a trace, a Python task tries the node's packages, and may well fail."""
+    submitter = pairing.remote_submitter
+    needs_packages = submitter is not None and submitter.runs_clients_python
+    is_cut_off = needs_packages and pairing.choice is CALLER_IS_AWAY
     return is_cut_off and pairing.context.programs.used_by(pairing.record).has_callers
 
 

@@ -88,7 +88,7 @@ class Lack(Enum):
     NO_VIEW = auto()  # something that cannot be done in a view
     SERVER = auto()  # the view's server, which has ended
     VERSION = auto()  # a file as it was at the add; no further run could have it
-    ROOM = auto()  # for its files, on a diskless node
+    ROOM = auto()  # for its files, on a node with little storage
     EFFECT = auto()  # one outside its own results, which a sealed copy must not have
     # Only a pool's monitor notices these.
     SHARING = auto()  # the very file that other calls change too

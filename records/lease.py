@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Sequence
-
 BORROWED = "borrowed"  # the tag of every pilot
 JOB_TAG = "slurm-"  # followed by the job id
 MARGIN_S_MIN, MARGIN_S_MAX = 10.0, 60.0  # a pilot stops this long before its limit
@@ -12,11 +10,6 @@ MARGIN_S_MIN, MARGIN_S_MAX = 10.0, 60.0  # a pilot stops this long before its li
 SLURM_PREFERENCES = (
     r"SQUEUE_|SCANCEL_|(SLURM|SBATCH)_CLUSTERS$|SBATCH_(ARRAY_INX|WAIT)$"
 )
-
-
-def is_borrowed(tags: Sequence[str]) -> bool:
-    """Return whether these are the tags of a pilot."""
-    return BORROWED in tags and any(tag.startswith(JOB_TAG) for tag in tags)
 
 
 def session_of(writer: str) -> str:

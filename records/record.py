@@ -143,6 +143,11 @@ class Detail(TypedDict, total=False):
     blame: str
 
 
+def is_untrusted(detail: Detail) -> bool:
+    """Return whether other people administer the worker of a run."""
+    return detail.get("borrowed", False)
+
+
 class Evidence(NamedTuple):
     """Why a run is void, or its failure suspect; see verdicts.py.
 
@@ -233,9 +238,9 @@ class Run(NamedTuple):
         return "sealed" in self.detail
 
     @property
-    def is_borrowed(self) -> bool:
+    def is_untrusted(self) -> bool:
         """Whether its results come from a machine that other people administer."""
-        return self.detail.get("borrowed", False)
+        return is_untrusted(self.detail)
 
     @property
     def results(self) -> list[Content]:
@@ -474,12 +479,13 @@ class Record:
         return self.undelivered if self.undelivered and self.is_away else ""
 
     def may_move_for_memory(self) -> bool:
-        """Return whether a run that runs out of memory is repeated, alone.
-
-        A pool judges its own failures.
-        """
+        """Return whether a run that runs out of memory is repeated, alone."""
         submitter = self.needs.submitter
-        if submitter is None or submitter.is_pool or not submitter.may_repeat:
+        if (
+            submitter is None
+            or submitter.is_judged_by_client
+            or not submitter.may_repeat
+        ):
             return False
         return not self.has_run_out_of_memory()
 

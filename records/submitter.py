@@ -57,7 +57,7 @@ class Submitter(NamedTuple):
     site: str = ""  # equal for nodes that see the same files; see Offer
     listed_us: int = 0  # when it listed its directory, by its own wall clock
     is_nested: bool = False  # The task was added in the view of one of its tasks.
-    is_pool: bool = False  # A Python pool added it.
+    is_pool: bool = False  # A Python pool added it; see the properties below.
     is_plain_at_home: bool = False  # On the submitter's machine, it uses no view.
     missed: tuple[str, ...] = ()  # by the pool's workers that this one replaces
     wants_trace: bool = True  # False if the task is of no use without the submitter
@@ -75,10 +75,53 @@ class Submitter(NamedTuple):
     server: str = ""  # or whatever else ties it to its machine, such as localhost:8000
     lacks_neighbours: bool = False  # A view is to supply all but the named files.
 
+    # The tasks of a Python pool differ from a shell's in the following properties.
+    # Other modules ask for these, and never for `is_pool`.
+
     @property
-    def is_warm_worker(self) -> bool:
-        """Whether the task runs a pool's calls for as long as its script sends some."""
+    def runs_singly(self) -> bool:
+        """Whether it is never part of a range or a series, and gets no sealed copy."""
+        return self.is_pool
+
+    @property
+    def is_open_ended(self) -> bool:
+        """Whether it runs for as long as its client sends it work.
+
+        Its length then says nothing about its machine, and it needs its caller.
+        """
         return self.is_pool and not self.wants_trace
+
+    @property
+    def is_judged_by_client(self) -> bool:
+        """Whether its client decides what a failure means, and adds a new task."""
+        return self.is_pool
+
+    @property
+    def monitors_itself(self) -> bool:
+        """Whether it traces its own processes.
+
+        It then notices missing files, illegal instructions and set-id programs. The
+        node cannot trace it too, nor filter its system calls.
+        """
+        return self.is_pool
+
+    @property
+    def runs_clients_python(self) -> bool:
+        """Whether it runs its client's interpreter and packages, not a shell's line."""
+        return self.is_pool
+
+    @property
+    def has_generated_conditions(self) -> bool:
+        """Whether its conditions come from its client, and only choose machines."""
+        return self.is_pool
+
+    @property
+    def has_open_job(self) -> bool:
+        """Whether its client adds to its job over time.
+
+        More tasks are then likely, and a later one may replace an earlier one's result.
+        """
+        return self.is_pool
 
     def has_architecture(self, architecture: str) -> bool:
         """Return whether its system is of an architecture that a node has named."""

@@ -48,14 +48,14 @@ def asks_for_nodes_programs(needs: Needs, submitter: Submitter) -> bool:
     """Return whether a task's options, or a program that its caller lacks, do."""
     if submitter.programs:
         return submitter.programs == NODE
-    # A pool's conditions only choose machines. A device needs the node's drivers.
-    is_chosen = bool(needs.worker_conditions) and not submitter.is_pool
+    # A device needs the node's drivers.
+    is_chosen = bool(needs.worker_conditions) and not submitter.has_generated_conditions
     return is_chosen or bool(needs.resources or submitter.foreign)
 
 
 def may_write_outside(run: Run) -> bool:
     """Return whether a run's result can have entries outside its directory."""
-    return way_of(run.detail) is Way.FULL and not run.is_borrowed
+    return way_of(run.detail) is Way.FULL and not run.is_untrusted
 
 
 def disk_of_run(record: Record, run_key: str, lasting_id: str) -> int:

@@ -180,14 +180,14 @@ class ResultDeliveries:
             task=record.root,
             key=record.key,
             task_order=record.order,
-            # A pool's later call may replace what an earlier one has delivered.
-            job="" if submitter and submitter.is_pool else record.label,
+            # A later task of an open job may replace an earlier one's results.
+            job="" if submitter and submitter.has_open_job else record.label,
             after=self._core().handed_on(record).roots,
             added_ns=int(record.added * 1e9),
             succeeded=run.is_good,
             had_everything=is_in_view or workspace is None or not workspace.withheld,
             mirror=workspace is not None and workspace.mirror,
-            is_borrowed=run.is_borrowed,
+            is_untrusted=run.is_untrusted,
             may_write_outside=may_write_outside(run),
             has_others=traces.has_unfinished(
                 submitter.node if submitter else record.home.node

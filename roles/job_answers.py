@@ -59,9 +59,8 @@ class ComradeJobAnswers(_Announcer):
         if submitter is None or caller is None:
             return False
         return any(
-            not (
-                w.viewless or w.lease or is_beside(w, caller) or is_alike(w, submitter)
-            )
+            w.is_trusted
+            and not (w.viewless or is_beside(w, caller) or is_alike(w, submitter))
             for w in self._scheduler.workers.values()
         )
 

@@ -2,7 +2,7 @@
 
 A *notice* is a command with its subject (cluster/job_ends.py). It is a file in this
 node's state directory and never enters the queue, so no other node keeps its variables,
-and no borrowed node can reach it. A node imports this module for its first notice.
+and no untrusted node can reach it. A node imports this module for its first notice.
 """
 
 from __future__ import annotations

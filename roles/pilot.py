@@ -79,7 +79,7 @@ class Pilot(Ghost):
         super().__init__(config, FORWARDER)
         # It opens no port on a foreign machine.
         del self.streams.handlers[Service.DIRECT_LINK]
-        self.task_files.runs.is_borrowed = True
+        self.task_files.runs.is_untrusted = True
         self._shared = SharedInputs(directory, self.store.contents)
 
     def new_writer(self) -> str:

@@ -57,7 +57,7 @@ def _locate(result: InheritedResult, heir: Record, is_due: bool) -> ResultLocati
         ended = heir.added if result.ended is None else result.ended
         newer_ns = int(max(result.added, ended) * 1e9), int(heir.added * 1e9)
     run = result.key, result.run_key, result.worker
-    flags = result.is_borrowed, is_due, result.may_write_outside
+    flags = result.is_untrusted, is_due, result.may_write_outside
     return ResultLocation(*run, *result.left, *newer_ns, *within, *flags)
 
 

@@ -42,7 +42,7 @@ class InheritedResult(NamedTuple):
     home: Home
     added: float
     ended: float | None
-    is_borrowed: bool
+    is_untrusted: bool
     may_write_outside: bool
 
 
@@ -249,6 +249,6 @@ def _result_of(record: Record) -> InheritedResult | None:
         home=record.home,
         added=record.added,
         ended=run.detail.get("end"),
-        is_borrowed=run.is_borrowed,
+        is_untrusted=run.is_untrusted,
         may_write_outside=may_write_outside(run),
     )

@@ -88,7 +88,7 @@ class Traces:
                 self.outgrown.add(record.label)
             if run.inc and ("traced" in detail or "covered" in detail):
                 self.amended.setdefault(record.label, set()).add(record.key)
-            if "traced" in detail and not run.is_borrowed:
+            if "traced" in detail and not run.is_untrusted:
                 base = detail.get("trace", NO_CONTENT)  # Format 4 has no generations.
                 rank = detail.get("generation", 0), base.size, -detail.get("end", 0.0)
                 if known is None or rank > known.rank:

@@ -5,8 +5,8 @@ and small inputs are confirmed by a mark (replication.py). Large inputs are copi
 placement.py orders it, and the inventory shows when they have arrived. An add waits for
 them as long as their bytes keep moving.
 
-A diskless comrade's copy makes nothing safe, so no add waits for it. It is followed all
-the same, because such comrades can finish a job while this machine is off.
+A copy in a comrade's memory makes nothing safe, so no add waits for it. It is followed
+all the same, because such comrades can finish a job while this machine is off.
 """
 
 from __future__ import annotations
@@ -211,7 +211,7 @@ class Acknowledger:
             if digest in adding.remaining and holding.presence is Presence.HERE:
                 if self.has_other_copy(digest):
                     adding.finish(digest, self._owner.now)
-                else:  # A ghost or a diskless node has it now, and a disk is next.
+                else:  # It is on a ghost or in memory now, and a disk is next.
                     adding.advance(digest, 0, self._owner.now)
 
     def _on_unneeded(self, digest: str) -> None:
@@ -235,11 +235,11 @@ class Acknowledger:
                 note = FILES_ONLY_HERE if adding.remaining else answer.note
                 owner.emit(answer._replace(note=note))
         self._not_on_disk.ask()
-        if self._not_copied.digests and self._has_diskless_peer():
+        if self._not_copied.digests and self._has_peer_in_memory():
             self._not_copied.ask()
 
-    def _has_diskless_peer(self) -> bool:
-        return any(map(self._members.is_diskless, self._members.links))
+    def _has_peer_in_memory(self) -> bool:
+        return not all(map(self._members.is_durable, self._members.links))
 
     def _is_going_to_ghost(self, adding: AddProgress) -> bool:
         # The relay may be sending it, and this process does not see those bytes.
@@ -260,14 +260,14 @@ class Acknowledger:
             writer != members.writer
             and writer in members.present
             and not members.is_ghost(writer)
-            and (in_memory or not members.is_diskless(members.present[writer]))
+            and (in_memory or members.is_durable(members.present[writer]))
             for writer in self._inventory.holders(digest)
         )
 
     def is_safe(self, record: Record, in_memory: bool = False) -> bool:
         """Return whether a task could finish, or has, if this machine were lost now.
 
-        Only with `in_memory` do the copies of diskless comrades count.
+        Only with `in_memory` do the copies of comrades without durable storage count.
         """
         if record.state not in UNFINISHED:
             return True

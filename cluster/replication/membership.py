@@ -33,6 +33,7 @@ from cluster.frames import (
     parse_facts,
 )
 from cluster.owner import NEVER, Owner
+from records import node_properties
 
 HEARTBEAT_S = 1.0
 PROMISE_S = 10.0  # a peer that withholds its promise this long is disconnected ...
@@ -341,18 +342,18 @@ class Membership:
         )
 
     def has_left(self, node_id: str) -> bool:
-        """Return whether a borrowed or diskless node has ended. Neither is missed."""
+        """Return whether a node has ended that is not expected back."""
         facts = self.facts_of(node_id)
         is_over = facts["writer"] in self.dead and facts["writer"] not in self.present
-        return is_over and bool(facts["lease"] or facts["diskless"])
+        return is_over and not node_properties.is_expected_back(facts)
 
-    def is_diskless(self, node_id: str) -> bool:
-        """Return whether a node is known to lose what it holds with the power."""
-        return self.facts_of(node_id).get("diskless", False)
+    def is_durable(self, node_id: str) -> bool:
+        """Return whether a node keeps what it holds in a power cut, as far as known."""
+        return node_properties.has_durable_storage(self.facts_of(node_id))
 
     def is_keeper(self, node_id: str) -> bool:
         """Return whether a node's copies count (D10): it is a comrade with a disk."""
-        return not (self.is_ghost(node_id) or self.is_diskless(node_id))
+        return not self.is_ghost(node_id) and self.is_durable(node_id)
 
     def is_ghost(self, node_id: str) -> bool:
         """Return whether a node is a ghost, whose writer is also its id."""

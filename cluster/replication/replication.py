@@ -20,8 +20,8 @@ D1   The small outputs of a run that has ended here precede its end on each link
 D2   A grant by this process to itself or to its ghosts takes effect once another
      comrade knows of it. Otherwise nobody would, if this process died.
 D10  `keep` calls back once tasks are on this disk and on another comrade's, or when no
-     other comrade has confirmed them PATIENCE_S after all were asked. A diskless
-     comrade says in its answer that it is one, since its facts may come later.
+     other comrade has confirmed them PATIENCE_S after all were asked. A comrade that
+     stores in memory says so in its answer, since its facts may come later.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class PendingAck:
         in_memory: bool,
     ) -> None:
         self.keys, self.mark, self.then, self.deadline = keys, mark, then, deadline
-        self.in_memory = in_memory  # whether a diskless comrade's copy is enough
+        self.in_memory = in_memory  # whether a copy in a comrade's memory is enough
         self.error: str | None = None  # this disk's answer; None: not yet
         self.answers: dict[str, bool] = {}  # peer -> whether it has them on disk
 
@@ -99,7 +99,7 @@ class Replication:
         self.need_of: Callable[[str, Record], SendUrgency] = lambda peer, record: (
             SendUrgency.NOW
         )
-        self.is_diskless: Callable[[str], bool] = lambda peer: False
+        self.is_durable: Callable[[str], bool] = lambda peer: True
         self.stores_in_memory = False  # this node itself
         self.boxes: dict[str, Outbox] = {}  # by peer
         self.comrades: list[Outbox] = []  # the boxes that are not ghosts'
@@ -402,7 +402,7 @@ class Replication:
 
     def keepers(self, in_memory: bool = False) -> list[Outbox]:
         """Return the boxes of the comrades with disks, or with `in_memory` of all."""
-        return [b for b in self.comrades if in_memory or not self.is_diskless(b.peer)]
+        return [b for b in self.comrades if in_memory or self.is_durable(b.peer)]
 
     def keep(
         self,
@@ -416,7 +416,7 @@ class Replication:
         """Call `then` once tasks, and the files with these digests, are stored safely.
 
         `is_saved` says that the tasks are new and already on this disk. With
-        `in_memory`, the copy of a diskless comrade counts too.
+        `in_memory`, a copy in a comrade's memory counts too.
         """
         self._marks += 1
         mark = Mark(self._marks, tuple(sorted(files)))

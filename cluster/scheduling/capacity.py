@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Callable, Dict
 
 from cluster.frames import Facts
+from records import node_properties
 from records.compat import NamedTuple
 from records.needs import Needs
 from records.record import Record, Shape
@@ -116,7 +117,7 @@ class Worker:
         self.holds, self.awaits = frozenset(facts["holds"]), frozenset(facts["awaits"])
         self.draining, self.paused = facts["draining"], facts["paused"]
         self.stuck, self.is_stopping = facts["stuck"], facts["stopping"]
-        self.lease, self.meets = facts["lease"], facts["meets"]
+        self.meets = facts["meets"]
         self.lasting_id, self.system = facts["lasting_id"], facts["system"]
         self.viewless, self.site = facts["viewless"], facts["site"]
         self.architecture, self.resources = facts["architecture"], facts["resources"]
@@ -124,7 +125,10 @@ class Worker:
         self.waits, self.resting = facts["waits"], facts["resting"]
         self.processor, self.is_securing = facts["processor"], facts["securing"]
         self.round_trip_s, self.rates = facts["round_trip"], facts["rates"]
-        self.is_diskless = facts["diskless"]
+        self.stays_s = node_properties.stays_s(facts)
+        self.is_permanent = node_properties.is_permanent(facts)
+        self.is_trusted = node_properties.is_trusted(facts)
+        self.has_durable_storage = node_properties.has_durable_storage(facts)
         self.reserve = facts["reserve"]
         # The rules in OPEN, which are asked too often to be looked up each time.
         self.is_open = not (self.draining or self.paused or self.stuck)

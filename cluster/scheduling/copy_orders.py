@@ -258,7 +258,7 @@ class CopyOrders:
 
     def _may_go_directly(self, size: int, source: Worker, target: Worker) -> bool:
         return (
-            all(end.clairvoyant and not end.lease for end in (source, target))
+            all(end.clairvoyant and end.is_trusted for end in (source, target))
             and size >= DIRECT_BYTES_MIN
             and self._indirect.get(target.writer, 0.0) <= self._owner.now
         )
@@ -277,7 +277,9 @@ class CopyOrders:
                 travel = self._inventory.travel(file, writer, target.writer)
                 is_direct = self._may_go_directly(travel.size, source, target)
                 route = _route(source, target, is_direct)
-                is_reluctant = bool(source.lease or source.stuck or source.is_stopping)
+                is_reluctant = bool(
+                    not source.is_permanent or source.stuck or source.is_stopping
+                )
                 uses_origin = any(sender in origins for sender, _ in route)
                 is_whole = not travel.base
                 cost = writer == failed, is_reluctant, is_whole, uses_origin, len(route)

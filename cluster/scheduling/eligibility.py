@@ -179,7 +179,7 @@ def _has_outlasted_pilots(record: Record) -> bool:
 
 def _is_longer_than_lease(pairing: Pairing) -> bool:
     expected = pairing.context.speeds.expected_s(pairing.record, pairing.worker.name)
-    return (expected or 0.0) > pairing.worker.lease
+    return (expected or 0.0) > pairing.worker.stays_s
 
 
 def disk_needed(pairing: Pairing) -> int:
@@ -192,7 +192,9 @@ def disk_needed(pairing: Pairing) -> int:
 
 
 def _lacks_unlisted(pairing: Pairing) -> bool:
-    return bool(pairing.worker.lease) or not pairing.context.caller_of(pairing.record)
+    return not pairing.worker.is_trusted or not pairing.context.caller_of(
+        pairing.record
+    )
 
 
 def _absent_inputs(pairing: Pairing) -> str:
@@ -314,18 +316,20 @@ HARDWARE = (
     CONDITIONS,
     RESOURCES,
     Rule(
-        lambda p: p.worker.lease and not p.needs.has_workspace,
+        lambda p: not (p.worker.is_permanent or p.needs.has_workspace),
         "it runs in a node's own working directory",
         for_borrow="needing a node's own working directory",
     ),
     Rule(
         lambda p: (
-            p.worker.is_diskless and not (p.needs.has_workspace or _is_selected(p))
+            not (
+                p.worker.has_durable_storage or p.needs.has_workspace or _is_selected(p)
+            )
         ),
         "it has no disk for the task's files; select it with worker:is or worker:tag",
     ),
     Rule(
-        lambda p: 0 < p.worker.lease < p.needs.timeout,
+        lambda p: 0 < p.worker.stays_s < p.needs.timeout,
         LEASE_TOO_SHORT,
         for_borrow="with a timeout that does not fit into --time",
     ),
@@ -351,13 +355,15 @@ SOFTWARE = (
     ),
     Rule(
         lambda p: (
-            p.worker.lease and p.remote_submitter and p.remote_submitter.variables_read
+            not p.worker.is_trusted
+            and p.remote_submitter
+            and p.remote_submitter.variables_read
         ),
         "a borrowed node gets only the variables of --env",
         for_borrow="needing variables that --env does not name",
     ),
     Rule(
-        lambda p: p.worker.lease and p.restrictions.has_missed,
+        lambda p: not p.worker.is_trusted and p.restrictions.has_missed,
         "a borrowed node gets only the files that were sent",
         for_borrow="needing files that were not sent",
     ),
@@ -422,13 +428,13 @@ HISTORY = (
     ),
     Rule(_is_refused, _refusal, covers_line=_never),
     Rule(
-        lambda p: p.worker.lease and _has_outlasted_pilots(p.record),
+        lambda p: p.worker.stays_s and _has_outlasted_pilots(p.record),
         LEASE_TOO_SHORT,
         covers_line=_never,
         for_borrow=f"having outlasted {LEASES_MAX} pilots",
     ),
     Rule(
-        lambda p: p.worker.lease and _is_longer_than_lease(p),
+        lambda p: p.worker.stays_s and _is_longer_than_lease(p),
         LEASE_TOO_SHORT,
         covers_line=_never,
         for_borrow="likely to take longer than --time",

@@ -59,13 +59,13 @@ def is_movable(record: Record) -> bool:
     submitter = record.needs.submitter
     if submitter is None or not record.needs.has_workspace:
         return False
-    return not (submitter.is_for_one_machine or submitter.is_warm_worker)
+    return not (submitter.is_for_one_machine or submitter.is_open_ended)
 
 
-def is_warm_worker(record: Record) -> bool:
-    """Return whether a task serves a pool's script."""
+def is_open_ended(record: Record) -> bool:
+    """Return whether a task runs for as long as its client sends it work."""
     submitter = record.needs.submitter
-    return submitter is not None and submitter.is_warm_worker
+    return submitter is not None and submitter.is_open_ended
 
 
 class EndTimes:
@@ -172,7 +172,7 @@ class EndTimes:
             return False
         if self._awaits_idle_workers(pairing):
             return True
-        if is_warm_worker(pairing.record):
+        if is_open_ended(pairing.record):
             return self._has_better_place(pairing) or self._awaits_answer(pairing)
         if _would_waste_a_copy(pairing):
             return True
@@ -187,12 +187,12 @@ class EndTimes:
         return is_held
 
     def _awaits_idle_workers(self, pairing: Pairing) -> bool:
-        """A pool's workers on the caller's machine soon give way if they are idle."""
+        """Open-ended tasks on the caller's machine soon give way if they are idle."""
         record, caller = pairing.record, self._context.caller_of(pairing.record)
         if caller is None or caller is pairing.worker or not caller.is_full():
             return False
         tasks = (t for t in caller.runs.values() if t.label.name != record.label.name)
-        if not any(map(is_warm_worker, tasks)):
+        if not any(map(is_open_ended, tasks)):
             return False
         if not Pairing(self._context, caller, record, pairing.now).passes(WILLING):
             return False

@@ -10,9 +10,9 @@ program, and dummies a file that was not sent. Nothing would notice these:
 A task that uses a server at localhost runs on no other machine in any way.
 
 The worker itself looks for the other paths that a task spells out, since each task may
-have its own (node/software/job_setting.py). Pilots are exempt, and so are the tasks of
-pools, whose monitor sees every miss. But a warm worker is of no use without its script,
-so it waits for its view.
+have its own (node/software/job_setting.py). These rules do not apply on an untrusted
+node, which never has a view, nor to a task that monitors itself and so sees every miss.
+But an open-ended task is of no use without its caller, so it waits for its view.
 
 Each function returns its objection, or ''. eligibility.py makes rules of them.
 """
@@ -32,7 +32,7 @@ def _submitter_at_risk(pairing: Pairing) -> Submitter | None:
     submitter = pairing.needs.submitter
     if submitter is None or pairing.choice.way.has_callers_programs:
         return None
-    is_exempt = bool(pairing.worker.lease) or submitter.is_pool
+    is_exempt = not pairing.worker.is_trusted or submitter.monitors_itself
     return None if is_exempt and not submitter.lacks_neighbours else submitter
 
 
@@ -76,7 +76,7 @@ def _unseen(pairing: Pairing, submitter: Submitter) -> str:
 
 def other_programs(pairing: Pairing) -> str:
     """Say that a task waits for the programs with which its job has begun."""
-    if pairing.remote_submitter and pairing.remote_submitter.is_warm_worker:
+    if pairing.remote_submitter and pairing.remote_submitter.is_open_ended:
         is_cut_off = pairing.choice is CALLER_IS_AWAY
         return f"it works for a script on {pairing.record.adder}" if is_cut_off else ""
     submitter, record = _submitter_at_risk(pairing), pairing.record

@@ -6,7 +6,7 @@ so the leader orders each copy, in this order of urgency:
 1. Feeding: to the worker that will run the task next (prefetch.py).
 2. Second copies (D10): to a comrade that could run the task, waiting tasks first. A
    task is granted where its inputs are, so this copy is usually the only one it needs.
-   Only where there is no second disk does a diskless comrade get it instead.
+   Only where there is no second disk does a comrade get it in memory instead.
 3. Spreading: to all other comrades, when nothing more urgent is under way. In time any
    single comrade can finish the queue.
 
@@ -218,7 +218,7 @@ class Placement:
 
     def _copy_once(self, key: str) -> CopyOutcome:
         """See to it that two comrades have each large input, on disks if possible."""
-        with_disks = {w for w, one in self._comrades.items() if not one.is_diskless}
+        with_disks = {w for w, one in self._comrades.items() if one.has_durable_storage}
         outcome = self._copy_among(with_disks, key)
         if outcome is CopyOutcome.DONE and len(with_disks) < COPIES:
             return self._copy_among(set(self._comrades), key)

@@ -43,8 +43,8 @@ def may_join(record: Record) -> bool:
     needs, submitter = record.needs, record.needs.submitter
     if not (record.label and submitter and submitter.may_repeat):
         return False
-    is_special = needs.race or needs.resources or needs.at_most or submitter.is_pool
-    if is_special or needs.halt or not needs.has_workspace:
+    is_special = needs.race or needs.resources or needs.at_most or needs.halt
+    if is_special or submitter.runs_singly or not needs.has_workspace:
         return False
     is_untried = len(record.runs) < RETURNS_MAX and all(
         run.is_unstarted for run in record.runs.values()
@@ -90,7 +90,7 @@ def length_for(pairing: Pairing) -> int:
     """Return how many tasks a range may have that begins with this one."""
     context, worker, record = pairing.context, pairing.worker, pairing.record
     range_history = worker.range_histories.get(record.label)
-    if range_history is None or worker.lease or not may_join(record):
+    if range_history is None or not worker.is_permanent or not may_join(record):
         return 1
     range_s, task_s = work_s(pairing), max(range_history.mean_s, 0.0) + BETWEEN_S
     if 0 < record.needs.timeout < 2 * LATE * range_s:  # Only an announced run is timed.

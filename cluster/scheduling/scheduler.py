@@ -46,7 +46,7 @@ from cluster.scheduling.eligibility import (
     UNITS,
     asks_of,
 )
-from cluster.scheduling.end_times import EndTimes, is_warm_worker
+from cluster.scheduling.end_times import EndTimes, is_open_ended
 from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.spare_room import SpareRoom
 from cluster.scheduling.speeds import Speeds
@@ -87,7 +87,8 @@ class Scheduler(Backlog):
         self.room = SpareRoom(self)
         self.end_times = EndTimes(self)
         self.passed: dict[str, float] = {}  # task -> since when others pass it
-        self.last_pilot: Worker | None = None  # the next one will have its software
+        # The latest worker that is not permanent. The next one will have its software.
+        self.last_temporary: Worker | None = None
         self._by_lasting_id: dict[str, Worker] = {}
         self._grants = 0  # counts run keys (D8)
 
@@ -131,7 +132,7 @@ class Scheduler(Backlog):
             refusers = self.workers.values() if is_hopeless else [worker]
             for refuser in refusers:
                 self._refuse(refuser, record.key, run.detail.get("why", ""), now)
-        elif run.is_good and not is_warm_worker(record):  # Its script sets its length.
+        elif run.is_good and not is_open_ended(record):
             self.end_times.learn(worker, record, run, now)
 
     def _note_outcome(
@@ -176,8 +177,10 @@ class Scheduler(Backlog):
             kept = self.queue.records.live.get(worker.kept_for)
             if kept is not None and not (worker.is_open and self.fits(worker, kept)):
                 worker.kept_for = ""  # Another one may be kept free instead.
-            if worker.lease and (worker.meets or self.last_pilot is None):
-                self.last_pilot = worker
+            if not worker.is_permanent and (
+                worker.meets or self.last_temporary is None
+            ):
+                self.last_temporary = worker
             machine: tuple[str, ...] = (facts["address"], facts["name"])
             if not facts["whole"]:
                 machine = (writer,)
@@ -425,7 +428,7 @@ class Scheduler(Backlog):
 
     def most_memory_for(self, record: Record) -> int:
         """Return the memory of the largest worker of ours that could run a task."""
-        own = (w for w in self.workers.values() if w.is_open and not w.lease)
+        own = (w for w in self.workers.values() if w.is_open and w.is_permanent)
         return max((w.memory for w in own if self.fits(w, record)), default=0)
 
     # --- speeds -----------------------------------------------------------------------
@@ -533,7 +536,7 @@ class Scheduler(Backlog):
 
     def _terms(self, worker: Worker, record: Record, now: float) -> dict[str, object]:
         """Return what a grant says about the way to run; a ghost could not know it."""
-        if worker.lease or record.needs.file(DIRECTORY_NAME) is None:
+        if not worker.is_trusted or record.needs.file(DIRECTORY_NAME) is None:
             return {}
         way = Pairing(self, worker, record, now).choice.way
         caller, trace = self.caller_of(record), self.trace_of(record)

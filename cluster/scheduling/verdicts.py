@@ -9,7 +9,7 @@ back, and runs again in a way that cannot fail for the same reason:
     the caller's machine  the task waits for it, unless it can do without a view
     a withheld file, or a change outside the directory    the job runs only there
     what no view can do   the job avoids that machine's views; after the caller's, all
-    room for its files    that diskless machine refuses the task for a while
+    room for its files    that machine, whose storage is small, refuses it for a while
 
 fallbacks.py decides whether a task can do without a view.
 
@@ -105,7 +105,7 @@ def verdict_on(
         return _verdict_on_processor(end.void.what, submitter, machine, way)
     if end.void:
         return _verdict_on_void(end.void, submitter, machine, grant)
-    if submitter.is_pool:  # A warm worker cannot be run again as a check.
+    if submitter.is_judged_by_client:  # It is not run again as a check.
         is_foreign = way is Way.FULL or _is_older(offer, submitter)
         if end.exit != ILLEGAL_INSTRUCTION or not is_foreign:
             return RunDecision()

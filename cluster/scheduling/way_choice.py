@@ -38,7 +38,8 @@ def choose_way(
     submitter = needs.submitter
     if submitter is None or not submitter.serves_views:
         return NO_VIEWS
-    if worker.lease or (worker.viewless and not has_unguarded_view(worker, submitter)):
+    lacks_view = worker.viewless and not has_unguarded_view(worker, submitter)
+    if lacks_view or not worker.is_trusted:
         return WayChoice(Way.PLAIN, worker.viewless or "it is borrowed")
     is_checking_view = (
         restrictions.check is Checking.DUE and ELSEWHERE in restrictions.doubted

@@ -1,14 +1,14 @@
 """When a node keeps its machine from sleeping. Pure (D6).
 
 It does so while it has runs, and for LINGER_S after the last. A paused node does not,
-because its tasks are frozen. A borrowed machine is left to its administrators.
+because its tasks are frozen. A machine that other people manage is left to them.
 """
 
 from __future__ import annotations
 
 from cluster.owner import NEVER, Owner
 from cluster.working.worker import RunKeeper
-from records.lease import is_borrowed
+from records.node_properties import is_managed
 
 LINGER_S = 3.0  # so that a series of short tasks needs only one request
 
@@ -23,7 +23,7 @@ class Wakefulness:
     def decide(self) -> bool:
         """Return whether to stay awake now. Call it after every turn."""
         offer = self._executor.offer
-        if offer["paused"] or is_borrowed(offer["tags"]):
+        if offer["paused"] or not is_managed(offer["tags"]):
             self._until = -NEVER
         elif self._executor.mine:
             self._until = NEVER

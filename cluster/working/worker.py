@@ -37,6 +37,7 @@ from cluster.scheduling.verdicts import verdict_on
 from cluster.working import rival_runs
 from cluster.working.rival_runs import SUPERFLUOUS, unwanted
 from conditions import Condition
+from records import node_properties
 from records.compat import NamedTuple
 from records.ended import DELETED, HANDED_BACK, OUT_OF_MEMORY, OUTRUN, TAKEN_BACK, Ended
 from records.keys import run_order
@@ -234,7 +235,7 @@ class RunKeeper:
         lacked = [file for file in record.needs.files if file.digest not in self.files]
         if lacked and way_of(record.runs[run_key].detail) is not Way.PLAIN:
             lacked = [f for f in lacked if f.digest not in record.needs.data.divisible]
-        if self.offer["lease"]:  # A borrowed node does not get the caller's variables.
+        if not node_properties.is_trusted(self.offer):  # It gets no variables.
             lacked = [file for file in lacked if file.name != VARIABLES_NAME]
         if lacked and not why and self._await_files(lacked):
             why = NO_FILE

@@ -87,7 +87,9 @@ def _connectivity(call: Call) -> Connectivity:
     else:
         workers = call.core.scheduler.workers.values()
         is_diskless = {
-            w.name: w.is_diskless for w in workers if w.writer != core.me.writer
+            w.name: not w.has_durable_storage
+            for w in workers
+            if w.writer != core.me.writer
         }
     carriers = set(glob.glob(f"{CARDS}/*/carrier")) - {f"{CARDS}/lo/carrier"}
     return Connectivity(

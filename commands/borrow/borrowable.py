@@ -17,6 +17,7 @@ from commands.port.wording import counted
 from conditions import Condition, ConditionKind
 from records.keys import NUMBER_MAX
 from records.lease import BORROWED, usable_s
+from records.node_properties import is_permanent
 from records.record import Record, State
 
 if TYPE_CHECKING:
@@ -73,7 +74,7 @@ async def borrowable(call: Call) -> None:
 
 def _own_names(core: Core) -> set[str]:
     """Return the names and tags of the nodes that are not borrowed, in lower case."""
-    own = [facts for facts in core.members.members.values() if not facts["lease"]]
+    own = [facts for facts in core.members.members.values() if is_permanent(facts)]
     return {word.lower() for facts in own for word in (facts["name"], *facts["tags"])}
 
 
@@ -111,7 +112,7 @@ def _give_software(pilot: Worker, scheduler: Scheduler, session: str) -> None:
     """Expect what this borrow's pilots have shown, so that none is started in vain."""
     pilot.lasting_id, pilot.system = session, ""
     pilot.meets = dict.fromkeys(scheduler.requirements, True)
-    last = scheduler.last_pilot
+    last = scheduler.last_temporary
     if last is not None and last.lasting_id == session:
         pilot.system, pilot.meets = last.system, {**pilot.meets, **last.meets}
 

@@ -23,7 +23,7 @@ def advice(core: Core, record: Record) -> Iterator[str]:
         return
     machines: dict[str, list[str]] = {}
     for worker in core.scheduler.workers.values():
-        if not (worker.lease or submitter.has_architecture(worker.architecture)):
+        if worker.is_permanent and not submitter.has_architecture(worker.architecture):
             programs = _missing(Pairing(core.scheduler, worker, record, core.now))
             if programs:
                 machines.setdefault(listed(programs), []).append(worker.name)

@@ -10,7 +10,7 @@ from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import CommandError
 from commands.port.wording import listed
-from records.record import Record
+from records.record import Record, is_untrusted
 from records.submitter import NODE, VARIABLES_NAME
 
 JOBS_MAX = 50  # whose programs are looked at again
@@ -33,7 +33,7 @@ class ProgramNotes:
         if (
             program
             and submitter
-            and not detail.get("borrowed")
+            and not is_untrusted(detail)
             and submitter.programs != NODE
         ):
             self._builds.setdefault(program, set()).add(detail.get("node", ""))
@@ -60,7 +60,10 @@ class ProgramNotes:
         caller = call.core.scheduler.caller_of(record)
         if not (submitter and caller and caller.writer == own_writer(call)):
             return []
-        if len(call.core.queue.labels.get(label, ())) < 2 or submitter.is_pool:
+        if (
+            len(call.core.queue.labels.get(label, ())) < 2
+            or submitter.runs_clients_python
+        ):
             return []
         from commands.software.replaced import replaced_programs  # Few waits need it.
 

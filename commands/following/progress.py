@@ -133,7 +133,7 @@ class Progress:
         if leave is PowerOffAnswer.NOT_YET:
             return MUST_STAY_FOR_NOW
         advice = MAY_LEAVE if leave is PowerOffAnswer.YES else MAY_MOSTLY_LEAVE
-        return TO_DISKLESS[advice] if self._departure.relies_on_diskless else advice
+        return TO_DISKLESS[advice] if self._departure.relies_on_memory else advice
 
     def _line(self, left: list[Record], is_running: bool) -> str:
         core = self._call.core

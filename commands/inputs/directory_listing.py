@@ -18,7 +18,6 @@ from leoronic.inputs.tree import Tree, as_task_sees, view_root
 from node.view.caller.indexing import Claims, make_index
 from node.view.caller.kept_versions import FetchNotes
 from node.view.directory_index import pack_index
-from node.workspace.run_directory import POOL_COPIES
 from records.submitter import DIRECTORY_NAME
 
 
@@ -38,8 +37,6 @@ def with_index(
     if parent is not None:
         survey = inherited(survey, site, parent)
         claims = claims._replace(outer=parent.outer)
-    if survey.submitter.is_pool:  # A user's folder must not add to the pool's copies.
-        claims = claims._replace(unlisted=POOL_COPIES)
     index = make_index(tree, claims, environ, site.state)
     can_be_mounted = as_task_sees(tree.top) != "/" and (parent is not None or not root)
     serves = survey.submitter.serves_views and site.serves_views and can_be_mounted

@@ -14,7 +14,7 @@ from net import Fields
 from node.config import node_settings, setting_slips
 from node.kernel import resources
 from node.links.services import Service
-from records.lease import is_borrowed
+from records.node_properties import is_managed
 
 
 async def config(call: Call) -> None:
@@ -51,7 +51,7 @@ def settings_report(settings: node_settings.Settings) -> Fields:
 
 async def _report_of(call: Call, name: str) -> Fields:
     node_id = find_node(call.core, name)
-    if is_borrowed(call.core.members.facts_of(node_id)["tags"]):
+    if not is_managed(call.core.members.facts_of(node_id)["tags"]):
         raise Refused(f"{quoted(name)} is borrowed, so it has no settings of its own")
     report = await call.role.streams.ask(node_id, Service.CONFIG, WAIT_S)
     if not report:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from commands.machines.nodes import KnownNode
+from commands.machines.nodes import KnownNode, runs_from_image
 from node.view import abilities
-from records.lease import is_borrowed
+from records.node_properties import is_managed
 
 
 class LoginNode(KnownNode, total=False):
@@ -16,12 +16,12 @@ class LoginNode(KnownNode, total=False):
 def lacks_views(node: KnownNode) -> bool:
     """Return whether one of the cluster's own nodes has no views, not by choice."""
     why = node.get("no_view")
-    return bool(why and why != abilities.IS_OFF and not is_borrowed(node["tags"]))
+    return bool(why and why != abilities.IS_OFF and is_managed(node["tags"]))
 
 
 def takes_join(node: KnownNode, here: str) -> bool:
     """Return whether `join --fix`, typed at the address `here`, is meant for a node."""
-    has_login = not (node.get("diskless") or node.get("behind_nat"))
+    has_login = not (runs_from_image(node) or node.get("behind_nat"))
     return has_login and node["address"] != here and node["state"] != "lost"
 
 

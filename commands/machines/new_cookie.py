@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from commands.machines.nodes import KnownNode, own_nodes
+from commands.machines.nodes import KnownNode, own_nodes, runs_from_image
 from commands.port.call import Call
 from commands.port.errors import invalid_argument, parse_seconds
 from node.links.keyring import GRACE_S_MAX
@@ -39,7 +39,7 @@ async def new_cookie(call: Call) -> int:
     missing = [node["name"] for node in nodes if not await _has(call, node, rank)]
     count = f"{len(nodes) - len(missing)} of {len(nodes)} nodes have the new cookie"
     grace = format_duration(grace_s)
-    if any(node["diskless"] for node in nodes):
+    if any(runs_from_image(node) for node in nodes):
         call.err(
             "USB sticks keep the old cookie; make a new image: leoronic_boot_image"
         )

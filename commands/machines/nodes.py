@@ -22,7 +22,7 @@ from node.terminal import printable
 from node.view.abilities import NO_OVERLAY
 from node.wire import LinkProblem
 from records.compat import TypedDict
-from records.lease import is_borrowed
+from records.node_properties import is_managed
 from records.units import format_size
 
 if TYPE_CHECKING:
@@ -72,6 +72,14 @@ class KnownNode(NodeRow):
     id: str
     diskless: bool
     behind_nat: bool
+
+
+def runs_from_image(node: Mapping[str, object]) -> bool:
+    """Return whether a KnownNode's program, cookie and peers are fixed in an image.
+
+    Nobody can log in to such a node, and only a new image changes it for good.
+    """
+    return bool(node.get("diskless"))
 
 
 async def nodes(call: Call) -> None:
@@ -221,8 +229,8 @@ def node_state(core: Core, node_id: str) -> str:
 
 
 async def own_nodes(call: Call) -> list[KnownNode]:
-    """Return the nodes that are not borrowed."""
-    return [node for node in await known_nodes(call) if not is_borrowed(node["tags"])]
+    """Return the nodes that the user manages."""
+    return [node for node in await known_nodes(call) if is_managed(node["tags"])]
 
 
 async def known_nodes(call: Call) -> list[KnownNode]:

@@ -15,7 +15,7 @@ from commands.port.call import Call
 from node import program, wire
 from node.futures import LoopFuture, spawn
 from node.links.services import Service
-from records.lease import is_borrowed
+from records.node_properties import is_managed
 
 T = TypeVar("T")
 
@@ -31,7 +31,7 @@ async def update_start(call: Call) -> None:
     _, (path,) = call.parse(1, 1)
     archive = await call.caller.file(path).read_all(program.BYTES_MAX)
     everyone = node_rows(call.core).items()
-    nodes = {i: row for i, row in everyone if not is_borrowed(row["tags"])}
+    nodes = {i: row for i, row in everyone if is_managed(row["tags"])}
     tickets = {node_id: os.urandom(8).hex() for node_id in nodes}
 
     async def store(node_id: str) -> str:

@@ -100,7 +100,7 @@ def _nodes(core: Core) -> dict[str, dict[str, object]]:
             "address": row["address"],
             "cores": row["cores"],
             "tags": list(row["tags"]),
-            "is_borrowed": bool(workers[node].lease),
+            "is_borrowed": not workers[node].is_trusted,
         }
         for node, row in node_rows(core).items()
         if node in workers and workers[node].is_open

@@ -26,6 +26,7 @@ from leoronic.inputs.privacy import Consent, PrivacyFilter, credentials_around
 from leoronic.inputs.tree import Outside, Tree, join, real_path
 from node.contents import sqlite_files
 from node.view.caller.indexing import Claims
+from node.workspace.run_directory import POOL_COPIES
 from node.workspace.snapshot import Snapshot
 from records.submitter import MISSES_MAX
 
@@ -122,4 +123,6 @@ def _survey(
         consent=consent, withheld=set(_located(tree, handover.withheld))
     )
     survey = survey._replace(submitter=submitter)
+    # A user's folder of that name must not add to the pool's copies.
+    claims = claims._replace(unlisted=POOL_COPIES)
     return with_index(survey, site, tree, claims, environ, stores=True)

@@ -107,7 +107,7 @@ class Connection:
         if call.bookmark.place is None or self._activity is None:
             return
         workers = call.core.scheduler.workers.values()
-        saved = call.bookmark.save([w.lasting_id for w in workers if not w.lease])
+        saved = call.bookmark.save([w.lasting_id for w in workers if w.is_permanent])
         if saved is not None:
             call.on_interrupt("the tasks continue. See: leoronic_get_queue")
             self._activity.cancel(ReattachNeeded(f"{VERB} {saved.encode()}"))

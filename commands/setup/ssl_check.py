@@ -34,7 +34,7 @@ from leoronic import control
 from node import program
 from node.tls import openssl
 from node.update import UpdateError
-from records.lease import is_borrowed
+from records.node_properties import is_managed
 
 UNENCRYPTED_VERSION = "1.2"
 TASKS_S = 8.0  # for all tasks to end
@@ -61,7 +61,7 @@ def check(return_s: float, command_pid: int) -> None:
         for node in everyone
         if node["version"] == UNENCRYPTED_VERSION
         and node["state"] != "lost"
-        and not is_borrowed(node["tags"])
+        and is_managed(node["tags"])
     ]
     script = program.read(openssl.__file__).decode() + QUESTION
     answers = _ask_by_tasks(nodes, script)

@@ -275,7 +275,7 @@ async def _shell(
         return Shell()  # The pool's folder describes it.
     if options.uses_nodes_as_they_are:
         return None
-    sends_variables = not machine_check.is_for_borrowed(needs)
+    sends_variables = not machine_check.is_for_untrusted(needs)
     return await describe_shell(call, command, sends_variables, variables)
 
 

@@ -15,6 +15,7 @@ from commands.submit.notifying import Notification
 from commands.tasks import wait
 from conditions import ConditionKind
 from node.futures import Cancelled
+from records.node_properties import is_permanent
 from records.record import NewTask, Record
 
 LINE_BYTES_MAX = 1 << 20  # A longer line is split, so that memory stays bounded.
@@ -78,7 +79,7 @@ def _places(call: Call) -> tuple[dict[str, str], list[str]]:
     for node_id, row in node_rows(call.core).items():
         facts = call.core.members.facts_of(node_id)
         place = f"{facts['name']}@{facts['address']}"
-        if facts["lease"]:  # A borrowed node is not one of the user's machines.
+        if not is_permanent(facts):
             continue
         if row["state"] == "ready":
             places.setdefault(place, row["name"])

@@ -21,8 +21,8 @@ from commands.port.wording import lacking, listed, quoted
 from commands.software.survey import Survey
 from conditions import ConditionKind
 from node.links.services import Service
-from records.lease import BORROWED, JOB_TAG
 from records.needs import Needs
+from records.node_properties import selects_untrusted
 from records.record import Record
 from records.submitter import (
     COMPILER,
@@ -54,11 +54,11 @@ def is_for_one_machine(core: Core, needs: Needs) -> bool:
     return False
 
 
-def is_for_borrowed(needs: Needs) -> bool:
-    """Return whether a task's conditions ask for a borrowed node."""
+def is_for_untrusted(needs: Needs) -> bool:
+    """Return whether a task's conditions ask for an untrusted node."""
     on_tags = (ConditionKind.TAG, ConditionKind.ON)
     tags = (each.argument for each in needs.conditions if each.kind in on_tags)
-    return any(tag == BORROWED or tag.startswith(JOB_TAG) for tag in tags)
+    return selects_untrusted(tags)
 
 
 def home_unless_alone(core: Core, needs: Needs) -> str:
@@ -98,7 +98,7 @@ def has_full_view(call: Call, needs: Needs) -> bool:
     """Return whether a machine that takes tasks could see all of the caller's."""
     own = own_worker(call)
     return own is not None and any(
-        can_take(w, needs) and not (w.viewless or w.lease)
+        can_take(w, needs) and w.is_trusted and not w.viewless
         for w in call.core.scheduler.workers.values()
         if w.architecture == own.architecture
     )
@@ -136,7 +136,7 @@ def _is_ruled_out(pairing: Pairing) -> bool:
         remote_submitter
         and remote_submitter.home
         and pairing.uses_other_programs
-        and not worker.lease
+        and worker.is_trusted
     ):
         return worker.site != remote_submitter.site or bool(unseen_files(pairing))
     return bool(unseen_files(pairing))

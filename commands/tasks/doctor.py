@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Iterator, cast
 
 from commands.following.lookup import title
 from commands.machines.logins import LoginNode, lacks_views, login_of, takes_join
-from commands.machines.nodes import WAIT_S, KnownNode, known_nodes
+from commands.machines.nodes import WAIT_S, KnownNode, known_nodes, runs_from_image
 from commands.port.call import Call
 from commands.port.wording import counted
 from node.links.services import Service
 from records.compat import NamedTuple
-from records.lease import is_borrowed
+from records.node_properties import is_managed
 from records.units import format_duration
 
 if TYPE_CHECKING:
@@ -161,7 +161,9 @@ def findings(node: NodeReport, nodes: list[NodeReport]) -> list[Problem]:
         for other in nodes:  # It may have come back with another version.
             if node["address"] in other.get("strange", ()):
                 problem, remedy = other["strange"][node["address"]]
-                return [Problem(problem, NEW_STICK if node.get("diskless") else remedy)]
+                return [
+                    Problem(problem, NEW_STICK if runs_from_image(node) else remedy)
+                ]
         dials = dict(chain.from_iterable(other.get("failing", ()) for other in nodes))
         outcome = dials.get(node["address"], "")
         return [_unreachable(node["address"], outcome, node)]
@@ -175,12 +177,12 @@ def _unreachable(address: str, outcome: str, node: NodeReport | None = None) -> 
         copy = f"scp .leoronic_cookie {host}:leoronic/"
         return Problem("it has a different cookie", copy)
     ping = f"is it switched on? ping -c 3 {address}"
-    if node and is_borrowed(node.get("tags", ())):
+    if node and not is_managed(node.get("tags", ())):
         return Problem("it does not answer", ping)
     role = "--ghost " if node and node.get("role") == "ghost" else ""
     join = f"leoronic_join {role}{host}  # with --install, it also starts at boot"
     forget = f"if it is gone for good: leoronic_leave --forget {shlex.quote(address)}"
-    if node and node.get("diskless"):
+    if node and runs_from_image(node):
         look = "look at its screen, or start it from its stick again"
         return Problem("it does not answer", f"{look}\n{forget}")
     if node and node.get("behind_nat"):
@@ -212,7 +214,7 @@ def _check_links(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem]
         yield Problem(f"{address} is not a node of this cluster: {problem}", remedy)
     known = {*node["strange"], *(other["address"] for other in nodes)}
     for address, outcome in node["failing"]:
-        if address not in known and not node.get("diskless"):  # Its peers are fixed.
+        if address not in known and not runs_from_image(node):  # Its peers are fixed.
             problem, remedy = _unreachable(address, outcome)
             yield Problem(f"{address}: {problem}", remedy)
 
@@ -238,7 +240,7 @@ def _check_version(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Proble
             f"its Leoronic {node['version']} is behind "
             f"{newest['name']}'s {newest['version']}",
             NEW_STICK
-            if node.get("diskless")
+            if runs_from_image(node)
             else f"copy the newer folder to {node['name']}, then there: "
             "bash leoronic stop; bash leoronic",
         )
@@ -267,7 +269,7 @@ def _check_worker(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem
         )
     if node.get("stuck"):
         look = f"on {name}: df -h; df -i; sudo dmesg | tail"
-        if node.get("diskless"):
+        if runs_from_image(node):
             look = "leoronic_clean; if that does not help, restart the PC to empty it"
         yield Problem(f"it takes no task: {node['stuck']}", look)
     for problem, remedy in node.get("problems", ()):

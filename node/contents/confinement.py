@@ -1,4 +1,4 @@
-"""What the result of a borrowed node may touch: only the task's own directory.
+"""What the result of an untrusted node may touch: only the task's own directory.
 
 Other people administer that node, so any of its results may be made up, and several may
 work together. A link that one result leaves would be followed by later tasks, also by
@@ -14,6 +14,11 @@ from typing import Callable
 from node.contents.protected import Protected
 
 LINK_HOPS_MAX = 40  # as in Linux
+# What the user is told.
+MAY_NOT_WRITE = "a borrowed node may not write to {path}; the result is in {other}"
+MAY_NOT_CHANGE = "a borrowed node may not change it"
+LINKS_RULE = "a borrowed node's links may not lead out of the directory"
+IS_UNTRUSTED = "is from a borrowed node"
 
 
 def is_inside(top: str, full: str, protected: Protected) -> bool:

@@ -146,7 +146,7 @@ class Manifest(NamedTuple):
     entries: dict[str, Entry]  # by path
     notes: Sequence[str] = ()  # what the user should know about a result
     problems: Sequence[str] = ()  # files that are missing from a result
-    is_confined: bool = False  # the task was given links that a borrowed node made
+    is_confined: bool = False  # the task was given links that an untrusted node made
     outside: Mapping[str, Entry] = {}  # by their paths from the root directory
     is_marked: bool = False  # The index has that list; see legacy/format4.py.
 

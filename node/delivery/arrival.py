@@ -11,7 +11,7 @@ import time
 from contextlib import suppress
 
 from leoronic.inputs.tree import as_task_sees
-from node.contents import permissions, sqlite_files
+from node.contents import confinement, permissions, sqlite_files
 from node.contents.confinement import is_inside
 from node.contents.delivery_notes import abridged
 from node.contents.filesystem import set_mode
@@ -42,7 +42,7 @@ class Arrival:
         is_outside: bool,
     ) -> None:
         if manifest.is_confined:
-            origin = origin._replace(is_borrowed=True)
+            origin = origin._replace(is_untrusted=True)
         self.home, self.top, self.manifest = home, top, manifest
         self.origin, self.overwrite, self.is_outside = origin, overwrite, is_outside
         self.notes = list(manifest.notes)
@@ -65,7 +65,7 @@ class Arrival:
 
     def may_touch(self, full: str) -> bool:
         """Return whether the result's worker has any say over a path without links."""
-        if self.origin.is_borrowed:
+        if self.origin.is_untrusted:
             return is_inside(self.top, full, self.home.protected)
         return True
 
@@ -132,7 +132,7 @@ class Arrival:
         directory = os.path.dirname(full)
         if directory not in self._creation_limits:
             limit = permissions.creation_limit(directory)
-            unasked = self.origin.umask if self.origin.is_borrowed else 0
+            unasked = self.origin.umask if self.origin.is_untrusted else 0
             self._creation_limits[directory] = limit & ~unasked
         mode = entry.mode & self._creation_limits[directory]
         return self.safe_mode(entry, full, mode)
@@ -154,11 +154,11 @@ class Arrival:
                 self.note(f"{path} lies behind a link, and keeps its mode")
             return present
         is_uncertain = is_behind_link and entry.reach is not Reach.NAMED
-        if not (self.origin.is_borrowed or is_uncertain):
+        if not (self.origin.is_untrusted or is_uncertain):
             return mode
         allowed = permissions.no_wider(mode, present)
         if allowed != mode:
-            why = "lies behind a link" if is_uncertain else "is from a borrowed node"
+            why = "lies behind a link" if is_uncertain else confinement.IS_UNTRUSTED
             self.note(f"{path} {why}, so it was not opened to others")
         return allowed
 

@@ -19,6 +19,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import Sequence
 
+from node.contents import confinement
 from node.contents.delivery_notes import COLLISION
 from node.contents.manifest import Entry, Kind, Reach
 from node.delivery.journal import Delivered, Provenance
@@ -41,7 +42,7 @@ class Origin(NamedTuple):
     had_everything: bool  # nothing that its command names was withheld
     mirror: bool
     umask: int = USUAL_UMASK  # the caller's
-    is_borrowed: bool = False  # the worker is not one of the user's machines
+    is_untrusted: bool = False  # the worker is not one of the user's machines
     has_others: bool = False  # unfinished tasks that may need a replaced version
     may_write_outside: bool = False  # It ran in a full view.
     key: str = ""  # of this try, after which release 1.0 named its temporary file
@@ -75,7 +76,7 @@ class Action(Enum):
     )
     YIELD_IN_USE = "{path} is a database that is in use; the result is in {other}"
     YIELD_TO_WRITER = "{path} is open for writing in {who}; the result is in {other}"
-    CONFINE = "a borrowed node may not write to {path}; the result is in {other}"
+    CONFINE = confinement.MAY_NOT_WRITE
     KEEP_BOTH = "{path} exists; the result is in {other}"
 
 

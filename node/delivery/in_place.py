@@ -11,7 +11,7 @@ shorten a mapped file, and one for an open file with a set-id bit or with hard l
 that must keep the old contents.
 
 Hard links keep them unless the task is known to have written into the file. That is
-unknown for a borrowed node, for a file system that cannot tell a reused inode (NFS,
+unknown for an untrusted node, for a file system that cannot tell a reused inode (NFS,
 FAT, overlayfs), and if a task changes several files that its view supplied.
 
 Everything here may block, so it runs in a thread.
@@ -57,7 +57,7 @@ def reaches_hard_links(
 ) -> bool:
     """Return whether a file has other names, which are to change with it."""
     is_shared = stat.S_ISREG(status.st_mode) and status.st_nlink > 1
-    is_confined = arrival.origin.is_borrowed or arrival.is_outside
+    is_confined = arrival.origin.is_untrusted or arrival.is_outside
     return is_shared and staged.entry.inode is InodeFate.SAME and not is_confined
 
 

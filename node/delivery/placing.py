@@ -28,7 +28,7 @@ from typing import Iterator, Sequence
 
 from leoronic.inputs.tree import real_path
 from node.contents import permissions, sqlite_files
-from node.contents.confinement import has_no_exit, stays_inside
+from node.contents.confinement import LINKS_RULE, has_no_exit, stays_inside
 from node.contents.delivery_notes import listed
 from node.contents.filesystem import set_mode, set_time, signature, status_of
 from node.contents.manifest import (
@@ -74,7 +74,6 @@ SKEW_NS = 3 * 10**9  # a greater difference is another clock, not a coarse one
 LOOKS_MAX = 3  # at a name whose file keeps changing while we look
 REPLACING = (Action.REPLACE, Action.BACK_UP)
 CHANGING = (*REPLACING, Action.REFRESH)
-LINKS_RULE = "a borrowed node's links may not lead out of the directory"
 REFUSED_LINKS = "{} stayed behind: " + LINKS_RULE
 UNLINKED = "the other hard links of {} keep the old contents"
 RESERVED = "later tasks do not see {}: Leoronic uses such names for its own files"
@@ -321,7 +320,7 @@ class ResultPlacement:
 
     def _may_link(self, full: str, target: str) -> bool:
         arrival = self._arrival
-        if not arrival.origin.is_borrowed:
+        if not arrival.origin.is_untrusted:
             return True
         real = real_path(os.path.join(os.path.dirname(full), target))
         is_plain = stays_inside(os.path.relpath(full, arrival.top), target)

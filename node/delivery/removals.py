@@ -18,7 +18,7 @@ import os
 import stat
 
 from leoronic.inputs.tree import real_path
-from node.contents import sqlite_files
+from node.contents import confinement, sqlite_files
 from node.contents.filesystem import status_of
 from node.contents.manifest import Entry, Kind, Reach, parents
 from node.delivery.arrival import Arrival
@@ -78,7 +78,7 @@ class Removals:
         if arrival.home.protected.covers(full):
             return "it is a part of Leoronic"
         if not arrival.may_touch(full):
-            return "a borrowed node may not change it"
+            return confinement.MAY_NOT_CHANGE
         if is_behind_link and entry.reach is not Reach.NAMED:
             return "it lies behind a link, and the line does not name it"
         return ""

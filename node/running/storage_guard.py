@@ -1,4 +1,4 @@
-"""Notices when a diskless node's storage fills up during a run (D20).
+"""Notices when a node's small storage fills up during a run (D20).
 
 That storage is far smaller than the caller's disk, and an exit code does not tell: in
 `sort big | head`, sort gives up and removes its temporary files, and the line succeeds.

@@ -67,7 +67,7 @@ class DummyWay:
         """Fetch what earlier runs have missed, then build the workspace."""
         directory = self._directory
         job = self._job = await self._views.job_of(self._record, self._key)
-        if not directory.files.is_borrowed:
+        if not directory.files.is_untrusted:
             await self._fetch_missed(job)
         received = await directory.take(job.index.scope.directory)
         if received is not None and received.wrote_outside:

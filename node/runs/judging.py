@@ -44,7 +44,7 @@ class Judge:
     """Makes the ends of one node's runs.
 
     `killed` has the runs that are requeued instead of failing, and why. Only a
-    diskless node has a `guard`.
+    node with little storage has a `guard`.
     """
 
     def __init__(
@@ -149,9 +149,10 @@ class Judge:
         )
 
     def _has_lacked_room(self, batch: RunBatch, case: EndingRun) -> bool:
-        """A pool judges each call by itself, since its worker lives on."""
         submitter = case.run.record.needs.submitter
-        if not (self._guard and submitter) or submitter.is_pool or case.ended.void:
+        if self._guard is None or submitter is None:
+            return False
+        if submitter.is_judged_by_client or case.ended.void:
             return False
         has_said = NO_SPACE in case.files.errors or _has_run_out_of_space(case)
         return has_said or self._guard.was_full(batch.age_s)

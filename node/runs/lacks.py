@@ -94,10 +94,12 @@ def _lack_of_version(path: str, text: str, record: Record, scope: Scope) -> Lack
     """A new look finds a program that was upgraded, but only once.
 
     Outside the directory, the task may be about to append to the file, which it can do
-    on the caller's machine. A pool adds a new task instead.
+    on the caller's machine. A client that judges its tasks adds a new one instead.
     """
     submitter = record.needs.submitter
-    if is_within(path, scope.directory) or (submitter and submitter.is_pool):
+    if is_within(path, scope.directory) or (
+        submitter and submitter.is_judged_by_client
+    ):
         return Lack.VERSION
     is_repeated = any(run.evidence.void == text for run in record.runs.values())
     return Lack.HOME if scope.is_data(path) or is_repeated else Lack.SERVER

@@ -55,9 +55,8 @@ class ViewSession:
         self.way, submitter = way_of(self.grant), run.record.needs.submitter
         self.caller = submitter.node if submitter else ""
         self.compiles = submitter is not None and submitter.lacks_neighbours
-        # A pool's monitor notices set-id programs itself.
         self._may_gain_rights = not (
-            submitter and (submitter.is_tools_only or submitter.is_pool)
+            submitter and (submitter.is_tools_only or submitter.monitors_itself)
         )
         self.is_unsent_result: Callable[[str], bool] = lambda path: False
         self.in_parts: Mapping[str, Entry] = {}  # the divisible inputs that it lacks
@@ -244,8 +243,7 @@ class ViewSession:
         record, submitter = run.record, run.record.needs.submitter
         if not (submitter and submitter.wants_trace and "caller" in self.grant):
             return
-        # A pool holds its other tasks back until it knows how long the first take.
-        has_more = submitter.is_pool or self._files.expects_more(record)
+        has_more = submitter.has_open_job or self._files.expects_more(record)
         if record.label and has_more and self.admission is not None:
             success = UntracedRun(record, run.key, self.grant.get("trace"), is_untraced)
             self._views.trace(self, self.admission.request["job"], self._shown, success)

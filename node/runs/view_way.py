@@ -210,9 +210,9 @@ class ViewWay:
         steps.append(["overlay", shown, upper, "work", "directory", *layers])
         if machine:
             steps.append(["overlay", machine, "outside", "root-work", "root"])
-        if self._directory.is_of_pool and self._way is Way.LOCAL:
-            steps += _direct_packages(visit.job.index.scope)
         submitter = self._record.needs.submitter
+        if submitter and submitter.runs_clients_python and self._way is Way.LOCAL:
+            steps += _direct_packages(visit.job.index.scope)
         if submitter is not None and self._way is Way.DIRECTORY:  # the node's own venv
             steps += (
                 ["bind if there", to, f"directory/{at}"] for at, to in submitter.links
@@ -221,10 +221,8 @@ class ViewWay:
         outside, denials = "outside" * bool(machine), through + string(plan["denials"])
         undoing = Undoing(UNDOING, upper, self._lowers, outside, denials)
         overlays = [".", "/"] if machine else ["."]
-        if (
-            self._directory.is_of_pool
-        ):  # The filter would hide renames from its monitor.
-            overlays = []
+        if submitter and submitter.monitors_itself:
+            overlays = []  # The rename filter would hide renames from its monitor.
         return ViewEntry(
             SOURCES, visit.server.pid, slot.folder, steps, overlays, self._way, undoing
         )

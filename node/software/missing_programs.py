@@ -31,6 +31,7 @@ from node.software.job_setting import (
 )
 from node.software.open_detector import FileOpenDetector
 from node.software.stubs import Stubs
+from records import node_properties
 from records.ended import Lack, Void
 from records.features import is_older
 from records.needs import Needs
@@ -132,7 +133,7 @@ class MissingProgramDetector:
         """Compare the processors; return whether a run must be monitored."""
         submitter, own = needs.submitter, system.processor_features()
         watch.is_on_older = bool(submitter and is_older(own, submitter.features))
-        if submitter is None or submitter.is_pool or not watch.is_on_older:
+        if submitter is None or submitter.monitors_itself or not watch.is_on_older:
             return False
         if old_processor.may_use_privileges(submitter, task):
             return await self._ask(old_processor.brings_binaries, task)
@@ -168,7 +169,7 @@ class MissingProgramDetector:
         for name, value in setting.redirected.items():
             variables[name] = value.replace(profile.WORKSPACE_MARK, task.directory)
         variables.update(task.variables)
-        if submitter.is_pool and watch.is_on_older:
+        if submitter.monitors_itself and watch.is_on_older:
             variables[old_processor.POOL_VARIABLE] = "1"
         if setting.catalog:
             path = variables.get("PATH") or self._environ["PATH"]
@@ -189,7 +190,8 @@ class MissingProgramDetector:
         job = self._jobs.get(key)
         if job is None or job.until < clock():
             catalog, variables = (f and self._path_of(f.digest) for f in files)
-            variables = None if self._offer["lease"] else variables
+            if not node_properties.is_trusted(self._offer):
+                variables = None
             job = await self._ask(
                 self._prepare, submitter, catalog, variables, given, way
             )
@@ -231,7 +233,8 @@ class MissingProgramDetector:
             return _Job(make(self._environ, caller), "", "", float("inf"))
         if catalog_path:
             catalog = profile.read_catalog(catalog_path)
-        if self._offer["lease"] or self._offer["site"] == submitter.site:
+        is_beside_caller = self._offer["site"] == submitter.site
+        if is_beside_caller or not node_properties.is_trusted(self._offer):
             submitter = submitter._replace(paths=())  # See scheduling/fallbacks.py.
         env = dict(text.partition("=")[::2] for text in given)
         setting = setting_elsewhere(self._environ, submitter, catalog, caller, env)

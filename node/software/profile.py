@@ -1,7 +1,7 @@
 """The two contents that describe a submitter: its programs, and its variables.
 
 Each is compressed JSON. Equal shells give equal bytes, so a node stores and receives
-them once, however many jobs name them. Borrowed nodes get only the catalog.
+them once, however many jobs name them. Untrusted nodes get only the catalog.
 """
 
 from __future__ import annotations

@@ -47,7 +47,7 @@ class ResultLocation(NamedTuple):
     # If one of the two tasks was added in a subdirectory of the other: its path.
     earlier_within: str
     later_within: str
-    is_borrowed: bool  # its worker was not one of the user's machines
+    is_untrusted: bool  # its worker was not one of the user's machines
     is_due: bool = False  # it has yet to be delivered
     may_write_outside: bool = False
 
@@ -113,7 +113,7 @@ class EarlierResults:
         return queue.links(key)
 
     async def receive(
-        self, record: Record, directory: str, thread: Thread, is_pilot: bool
+        self, record: Record, directory: str, thread: Thread, reader_is_untrusted: bool
     ) -> ReceivedResults:
         """Return a task's results with their manifests, which a thread reads.
 
@@ -132,7 +132,7 @@ class EarlierResults:
             if link.digest not in known
         }
         received = await thread.submit(
-            _read, links, directory, sources, known, others, is_pilot
+            _read, links, directory, sources, known, others, reader_is_untrusted
         )
         kept = self._kept(links, directory)  # Another run may have read them by now.
         if kept is None:
@@ -199,7 +199,7 @@ def _read(
     sources: dict[str, Source],
     known: dict[str, Manifest],
     others: list[ReceivedResults],
-    is_pilot: bool,
+    reader_is_untrusted: bool,
 ) -> ReceivedResults:
     known.update((digest, load_manifest(each)) for digest, each in sources.items())
     manifests = {link.digest: known[link.digest] for link in links}
@@ -210,7 +210,7 @@ def _read(
             manifest = result_of_full_view(manifest)
         newer_ns = link.newer_from_ns if link.newer_until_ns else NUMBER_MAX
         within = link.earlier_within, link.later_within
-        is_confined = link.is_borrowed and not is_pilot
+        is_confined = link.is_untrusted and not reader_is_untrusted
         results.append(EarlierResult(manifest, newer_ns, *within, is_confined))
         if manifest.outside and link.may_write_outside and not manifest.is_confined:
             near, far = _split(manifest.outside_part(), directory)

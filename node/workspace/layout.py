@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Iterable, Mapping, Sequence
 
+from node.contents import confinement
 from node.contents.confinement import resolves_inside
 from node.contents.delivery_notes import listed
 from node.contents.manifest import (
@@ -53,7 +54,7 @@ class Layout:
     def __init__(self, previous: Layout | None = None) -> None:
         self.items: dict[str, Item] = {}
         self.notes: list[str] = []  # for the user
-        self.is_confined = False  # it has links that a borrowed node made
+        self.is_confined = False  # it has links that an untrusted node made
         # All results of earlier tasks, by path. Other layouts may have the same object.
         self.earlier: dict[str, Entry] = NO_RESULTS.latest
         self.dummies: dict[str, Entry] = {}  # files that are not in `items`
@@ -190,7 +191,7 @@ class Layout:
             del self.items[path]
         self.is_confined = len(links) > len(refused)
         if refused:
-            why = "a borrowed node's links may not lead out of the directory"
+            why = confinement.LINKS_RULE
             self.notes.append(f"it did not get {listed(refused)}: {why}")
 
     def _is_newer(self, writes: Sequence[EarlierWrite], added_ns: int) -> bool:

@@ -43,13 +43,13 @@ class RunDirectory:
         self.takes_all_results = False  # of earlier tasks, whatever it names
         self.has_interims = False  # see node/runs/interim.py
         submitter = run.record.needs.submitter
-        self.is_of_pool = submitter is not None and submitter.is_pool
+        self._monitors_itself = submitter is not None and submitter.monitors_itself
         self._name, self._way = run_name(run.key), way
         self._kind = self._inner = ""  # Only runs of one kind share a workspace.
         if way is not Way.PLAIN:
             self._kind, self._inner = way.value, VIEWS_INNER
-        elif self.is_of_pool:
-            # With private folders above it, the pool can tell what ".." stands for,
+        elif self._monitors_itself:
+            # With private folders above it, its monitor can tell what ".." stands for,
             # and a write there harms none of the node's files.
             path = os.path.normpath("/" + as_task_sees(run.record.home.directory))
             self._kind = self._inner = f"/root/{path.strip('/')}".rstrip("/")
@@ -69,7 +69,7 @@ class RunDirectory:
             return None
         try:
             return await self.slots.chains.receive(
-                record, directory, self.slot.thread, self.files.is_borrowed
+                record, directory, self.slot.thread, self.files.is_untrusted
             )
         except RuntimeError:
             raise OSError("no thread can be started") from None
@@ -174,7 +174,7 @@ class RunDirectory:
         """Return how the task starts in the workspace."""
         needs, workspace = self.record.needs, self.slot.workspace
         variables = {"LEORONIC_WORKSPACE": workspace.path}
-        if self.is_of_pool:
+        if self._monitors_itself:
             variables[WAY_VARIABLE] = self._way.value
         stdin, umask, given = os.devnull, None, needs.workspace
         if given is not None:

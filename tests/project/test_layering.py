@@ -101,6 +101,24 @@ CONNECTIONS = {
     "roles.machine": {"commands.web.web"},
     "roles.node_requests": {"roles.interims"},
 }
+# Outside the optional parts, only these modules may use these words in their code. They
+# store a feature, derive properties from it, or name it to the user. Others ask for a
+# property of records/submitter.py or records/node_properties.py.
+FEATURE_WORDS = {
+    "is_pool|warm_worker": "records.submitter",
+    "borrow|pilot|(?<![a-z])lease(?![a-z])": """
+        records.encoding records.ended records.lease records.node_properties
+        records.record cluster.frames cluster.working.worker
+        cluster.scheduling.eligibility cluster.scheduling.pairing
+        cluster.scheduling.way_choice commands.machines.config commands.verbs
+        node.__init__ node.config.node_settings node.contents.confinement
+        node.contents.protected node.links.services node.update.__init__
+        node.delivery.writers python.leoronic.inputs.credentials""",  # other meanings
+    "diskless": """
+        records.node_properties cluster.frames cluster.working.worker
+        commands.following.progress commands.machines.nodes
+        node.config.node_settings roles.machine comrade""",
+}
 # Files that share a name, because they are the same thing for two owners.
 SAME_THING = {
     "control": "the control port: its server, and the pool's client of it",
@@ -258,6 +276,27 @@ def test_only_the_connections_import_an_optional_part_from_outside_it():
             if optional_part_of(module) not in (None, optional_part_of(name)):
                 found[name].add(module)
     assert found == CONNECTIONS
+
+
+def words_in_code(tree):
+    """Return a module's names and strings, without its docstrings and comments."""
+    nodes = list(ast.walk(tree))
+    docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    values = (
+        value
+        for node in nodes
+        if node not in docstrings
+        for _, value in ast.iter_fields(node)
+    )
+    return "\n".join(value for value in values if isinstance(value, str)).lower()
+
+
+def test_few_modules_know_pools_and_borrowed_or_diskless_nodes():
+    names = [name for name in SOURCES if optional_part_of(name) is None]
+    words = {name: words_in_code(SOURCES[name]) for name in names}
+    for pattern, allowed in FEATURE_WORDS.items():
+        found = {name for name in names if re.search(pattern, words[name])}
+        assert found == set(allowed.split()), pattern
 
 
 def test_a_node_imports_only_the_shared_modules_of_the_pool():

@@ -100,7 +100,7 @@ def add():
     return os.getpid()
 
 from leoronic.pool.file_checks import WorkerLooks
-usual = WorkerLooks.note_delivery  # as on a disk with coarse times, or with a wrong clock
+usual = WorkerLooks.note_delivery  # as with coarse times on a disk, or a wrong clock
 WorkerLooks.note_delivery = lambda *words: (os.utime("sum", (9, 9)), usual(*words))
 with Cluster(max_workers=1) as pool:
     pids = {Path("term").write_text(x) and pool.submit(add).result() for x in "abc"}
@@ -184,7 +184,8 @@ def add(name):
 
 from leoronic.inputs.call_files import Workaround
 with Cluster(max_workers=1) as pool:
-    pool._backlog.manners["add"] = frozenset([Workaround.WITHOUT_VIEW, Workaround.IN_PLACE])
+    workarounds = frozenset([Workaround.WITHOUT_VIEW, Workaround.IN_PLACE])
+    pool._backlog.manners["add"] = workarounds
     for _ in range(3):
         calls = [pool.submit(add, "shared") for _ in range(20)]
         [call.result() for call in calls]

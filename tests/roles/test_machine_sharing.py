@@ -1,4 +1,4 @@
-"""MachineSharing a machine: pause and resume on real nodes, the hours, and the sensors."""
+"""Sharing a machine: pause and resume on real nodes, the hours, and the sensors."""
 
 import importlib.util
 import os

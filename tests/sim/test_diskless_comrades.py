@@ -49,7 +49,7 @@ def test_a_task_is_safe_only_once_a_second_disk_has_it(files):
 def test_its_answer_does_not_stand_in_for_a_disk_that_hangs(has_facts):
     world = room("abc", "b")
     if not has_facts:  # as on a link that has just been made
-        world.node("a").replicas.is_diskless = lambda peer: False
+        world.node("a").replicas.is_durable = lambda peer: True
     world.disk("c", "hung")
     assert "on this node only" in note_of_add(world)
 

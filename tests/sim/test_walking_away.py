@@ -171,7 +171,7 @@ def test_it_is_never_said_to_a_caller_that_is_needed(kinds, job, answer):
 def test_it_is_said_if_only_diskless_machines_would_go_on(kinds, is_mentioned):
     laptop = Laptop({"b": "old", **kinds}, diskless="b")
     laptop.map("+convert", large_files(1))
-    assert laptop.may_leave() and laptop.departure.relies_on_diskless == is_mentioned
+    assert laptop.may_leave() and laptop.departure.relies_on_memory == is_mentioned
     assert laptop.finishes_after("power_off")
 
 

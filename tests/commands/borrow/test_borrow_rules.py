@@ -70,7 +70,7 @@ def test_a_pilot_cannot_deny_that_its_run_is_borrowed(guard):
     queue = granted()
     queue.advance(KEY, RUN, Phase.ENDED, exit=0, borrowed=False)
     (text,) = guard.from_pilot("RECORDS", records(queue)).forward["r"]
-    assert decode(text).runs[RUN].is_borrowed
+    assert decode(text).runs[RUN].is_untrusted
 
 
 @pytest.mark.parametrize(

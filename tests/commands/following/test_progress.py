@@ -59,7 +59,7 @@ def test_the_advice_fits_beside_the_counts(monkeypatch, leave, ending):
 @pytest.mark.parametrize("leave", [PowerOffAnswer.YES, PowerOffAnswer.MOSTLY])
 def test_the_advice_mentions_diskless_machines(monkeypatch, leave):
     def decide(self, records):
-        self.relies_on_diskless = True
+        self.relies_on_memory = True
         return leave
 
     monkeypatch.setattr(Departure, "decide", decide)

@@ -379,7 +379,7 @@ def test_forged_results_never_reach_outside_or_widen_permissions(monkeypatch, se
             [],
         )
         for _ in range(10):
-            origin = machine.add(mirror=True, is_borrowed=True).origin
+            origin = machine.add(mirror=True, is_untrusted=True).origin
             results.append(Ended(forged(rng, top), origin, ""))
             placed = machine.deliver(results[-1], overwrite=rng.random() < 0.9)
             seen.update(re.findall("may not (?:write|lead)", " ".join(placed.notes)))
@@ -416,5 +416,5 @@ def test_an_endless_chain_of_links_does_not_crash_the_delivery(tmp_path):
         [Entry("z", Kind.LINK, target="l0"), Entry("d", Kind.DIRECTORY)],
     ):
         manifest = Manifest(b"", {entry.path: entry for entry in entries})
-        machine.deliver(Ended(manifest, machine.add(is_borrowed=True).origin, ""))
+        machine.deliver(Ended(manifest, machine.add(is_untrusted=True).origin, ""))
     assert (machine.directory / "d").is_dir()

@@ -40,7 +40,7 @@ def test_an_inode_number_that_a_disk_reuses_is_no_proof(machine, line):
 
 
 def test_a_borrowed_node_cannot_reach_them(machine):
-    assert machine.trip("printf 2 >a", "a", is_borrowed=True).notes == KEPT
+    assert machine.trip("printf 2 >a", "a", is_untrusted=True).notes == KEPT
     assert tree(machine.directory) == {"a": "2", "b": "old"}
 
 

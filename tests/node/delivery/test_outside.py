@@ -115,17 +115,17 @@ def test_without_a_full_view_a_mark_is_refused_and_the_old_name_is_ordinary(site
 
 
 @in_both_formats
-@pytest.mark.parametrize("is_borrowed", [False, True])
+@pytest.mark.parametrize("is_untrusted", [False, True])
 def test_a_later_view_gets_outside_files_only_from_a_full_view(
-    site, is_old, is_borrowed
+    site, is_old, is_untrusted
 ):
     data = site.result(["out/new", *[".bashrc"] * is_old], is_old)
-    flags = is_borrowed, False, not is_borrowed
+    flags = is_untrusted, False, not is_untrusted
     link = ResultLocation("key", "run", "", len(data), "digest", 0, 0, "", "", *flags)
     received = _read([link], str(site.directory), {"digest": data}, {}, [], False)
     layout = OutsideFiles(site.contents).inherit(received.outside, site.scope)
     files = ["/" + path for path, item in layout.items.items() if item.entry.digest]
-    assert files == ([] if is_borrowed else [f"{site.top}/out/new"])
+    assert files == ([] if is_untrusted else [f"{site.top}/out/new"])
 
 
 @pytest.mark.parametrize(

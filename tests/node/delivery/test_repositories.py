@@ -194,7 +194,7 @@ def test_a_full_disk_leaves_the_repository_as_it_is(project, monkeypatch):
 
 
 def test_a_borrowed_node_reaches_no_repository_behind_a_link(project):
-    ended = project.ended(COMMIT, is_borrowed=True)
+    ended = project.ended(COMMIT, is_untrusted=True)
     project.sh("mv .git ../far; ln -s ../far .git")
     assert "may not write" in project.withheld(ended)
 

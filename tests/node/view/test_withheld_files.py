@@ -153,7 +153,7 @@ class Job:
         loop, lacks, printed = Loop(lambda: None, pytest.fail), [], []
         notes = tempfile.mkdtemp(dir=self.state)
         files = RunFiles(loop, str(self.home.parent), notes, self.contents, None)
-        files.is_borrowed = node == "pilot"
+        files.is_untrusted = node == "pilot"
 
         async def ask(request):
             return self.ask(request, node)

@@ -128,7 +128,7 @@ class RoundTrips:
         """Run a line of bash, or a function that is given the workspace's path."""
         layout, workspace = self.layout(task.layers), self.workspace()
         earlier = [
-            EarlierResult(ended.manifest, is_confined=ended.origin.is_borrowed)
+            EarlierResult(ended.manifest, is_confined=ended.origin.is_untrusted)
             for ended in after
         ]
         layout.add_results(ResultIndex(earlier), named)

@@ -39,14 +39,14 @@ class Box(Told):
         for directory in (self.work, self.home, self.store):
             directory.mkdir(exist_ok=True)
         self.offer = {"name": "me", "address": "127.0.0.1", "tags": ["gpu"]}
-        self.offer["lasting_id"] = "me"
+        self.offer.update(lasting_id="me", diskless=False)
         self.ends, self.logged, self.count, self.killed = {}, [], 0, {}
         self.small, self.user_umask = {"": b""}, 0o022
         self.on_disk = lambda why, disk: self.logged.append(why)
         self.shown_name = lambda: "me@here"
         self.loop = Loop(lambda: None, self.logged.append)
         facts = dict(home=str(self.home), directory=str(self.work), nice=0, memory=None)
-        facts.update(program=str(CHECKOUT), diskless=False)
+        facts.update(program=str(CHECKOUT))
         facts = SimpleNamespace(**{**facts, **more})
         files = SimpleNamespace(path=lambda digest: str(self.store / digest))
         files.adopt, self.contents = self.adopt, files
