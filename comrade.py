@@ -144,14 +144,17 @@ class Comrade(Machine[Core]):
 
     def _load(self) -> Core:
         """Create the core, with the tasks and facts that are on disk."""
-        config, store = self.config, self.store
-        facts, place = store.meta, place_of(config.home)
+        config = self.config
+        store = self.store
+        facts = store.meta
+        place = place_of(config.home)
         if not is_same_place(facts.get("place", place), place):
             self.tell(
                 "this state directory is a copy of another node's; using a new id"
             )
             facts = {name: facts.get(name, "{}") for name in ("members", "contacts")}
-        writer, former = os.urandom(8).hex(), facts.get("writers", "").split()
+        writer = os.urandom(8).hex()
+        former = facts.get("writers", "").split()
         node_id = facts.get("node_id") or os.urandom(8).hex()
         me = self.identity(node_id, writer, int(facts.get("starts", "0")) + 1)
         core = Core(me, self._searcher.search)
@@ -204,7 +207,8 @@ class Comrade(Machine[Core]):
 
     def _joining_s(self) -> float:
         """Return how long this start waits before it is ready."""
-        core, links = self.core, self.core.members.links
+        core = self.core
+        links = self.core.members.links
         if not core.executor.is_measured:
             return JOINING_S
         if all(i in core.members.members and core.replicas.is_sent(i) for i in links):
@@ -213,10 +217,13 @@ class Comrade(Machine[Core]):
         return JOINING_S
 
     def _ready_line(self) -> str:
-        me, offer, others = self.core.me, self.core.executor.offer, self._other_nodes()
+        me = self.core.me
+        offer = self.core.executor.offer
+        others = self._other_nodes()
         if self._start.is_waiting:
             return f"leoronic: {me.name} is waiting for its address, {me.address}"
-        cores, memory = counted(offer["cores"], "core"), offer["memory"]
+        cores = counted(offer["cores"], "core")
+        memory = offer["memory"]
         text = f"leoronic: {me.name} is ready at {me.address}:{self.config.port}, "
         text += f"{cores}, {format_size(memory)} of memory; "
         met = "joined " + ", ".join(others.values())
@@ -228,7 +235,8 @@ class Comrade(Machine[Core]):
     def tick(self) -> float:
         """Wake the verbs that wait for a change, then do what is due."""
         self._searcher.begin_turn()
-        queue, members = self.core.queue, self.core.members
+        queue = self.core.queue
+        members = self.core.members
         if (self._queue_version, self._members_version) != (
             queue.version,
             members.version,
@@ -251,7 +259,8 @@ class Comrade(Machine[Core]):
         private = {i: a for i, a in known.items() if members.members[i]["behind_nat"]}
         comrades = members.comrades().values()
         present = {f["id"]: f["address"] for f in comrades if f["id"] not in private}
-        book, ended = self._addresses, filter(members.has_left, known)
+        book = self._addresses
+        ended = filter(members.has_left, known)
         if book.note_members(known, {*private, *ended}):
             self._use_addresses()
         if any([book.note_present(present), book.note_private(private.values())]):
@@ -270,7 +279,8 @@ class Comrade(Machine[Core]):
         spawn(self._nat.examine(link))
 
     def _announce_changes(self) -> None:
-        members, former = self.core.members, self._announced
+        members = self.core.members
+        former = self._announced
         if former is None:
             return
         self._announced = self._other_nodes()
@@ -349,7 +359,8 @@ class Comrade(Machine[Core]):
 
     def health(self) -> dict[str, object]:
         """Return this comrade's report for leoronic_doctor."""
-        own, more = super().health(), doctor.health_of_core(self.core)
+        own = super().health()
+        more = doctor.health_of_core(self.core)
         own["problems"] = [
             *self._start.problems(),
             *cast("list[object]", own["problems"]),
@@ -436,7 +447,8 @@ def detach(config: node_settings.Settings) -> int:
     os.close(ready_in)
     os.setsid()
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-    comrade, log = Comrade(config), os.path.join(config.home, "log")
+    comrade = Comrade(config)
+    log = os.path.join(config.home, "log")
 
     def on_ready(line: str) -> None:
         show("%s\nleoronic: pid %d, log %s\n" % (line, os.getpid(), log))

@@ -135,7 +135,9 @@ class ConditionKind(Enum):
     MAY_PLACE = "worker:may_place", "DIGEST NAME", ""  # from --keep-names
 
     def __init__(self, verb: str, takes: str, meaning: str) -> None:
-        self.verb, self.takes, self.meaning = verb, takes, meaning
+        self.verb = verb
+        self.takes = takes
+        self.meaning = meaning
         self.is_worker = verb.startswith("worker:")  # Each node decides it for itself.
 
     def of(self, argument: str = "") -> Condition:
@@ -227,7 +229,8 @@ def valid_among(texts: Iterable[str]) -> list[Condition]:
 
 def holds(condition: Condition, offer: Mapping[str, object], disk: Disk) -> bool:
     """Return whether a `worker:` condition holds on the node with this offer."""
-    kind, argument = condition.kind, condition.argument
+    kind = condition.kind
+    argument = condition.argument
     if kind is ConditionKind.HAS_FILE:
         return disk.has_file(argument)
     if kind is ConditionKind.HAS_COMMAND:

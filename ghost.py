@@ -138,7 +138,8 @@ class Ghost(Machine[ghostcore.GhostCore]):
 
     def lasting_id(self, writer: str) -> str:
         """Return what identifies this ghost across restarts: its first writer."""
-        facts, place = self.store.meta, place_of(self.config.home)
+        facts = self.store.meta
+        place = place_of(self.config.home)
         is_copy = not is_same_place(facts.get("place", place), place)
         return writer if is_copy else facts.get("lasting_id", writer)
 
@@ -158,7 +159,8 @@ class Ghost(Machine[ghostcore.GhostCore]):
 
     def tick(self) -> float:
         """Do what is due, and tell the user when the clairvoyant changes."""
-        due, core = super().tick(), self.core
+        due = super().tick()
+        core = self.core
         place = "%s at %s" % (core.clairvoyant, self.choice.at)
         if core.clairvoyant and core.executor.is_measured and place != self._announced:
             cores = counted(core.executor.offer["cores"], "core")
@@ -281,7 +283,8 @@ class Ghost(Machine[ghostcore.GhostCore]):
 
 def main(args: Sequence[str]) -> int:
     """Run a ghost and return its exit code."""
-    wanted, program = " ".join(args), os.path.dirname(os.path.abspath(__file__))
+    wanted = " ".join(args)
+    program = os.path.dirname(os.path.abspath(__file__))
     if wanted in ("--help", "-h"):
         return show(usage.spelled(USAGE, SPELLING))
     if wanted and not (wanted.isdecimal() or node_settings.is_unicast(wanted)):

@@ -129,14 +129,17 @@ class Link:
         self.address = address  # the other end's
         self.here = ""  # this end's address, once authenticated
         self.name = "link%d" % next(_link_numbers)
-        self.codec, self.is_dialled = codec, codec.is_client
+        self.codec = codec
+        self.is_dialled = codec.is_client
         self.node = self.writer = ""
         # Called between the proof and TLS, the only moment for a `handover`.
         self.on_proof: Callable[[Link, PeerHello], object] = lambda link, peer: None
         self.ended: LinkEnd | None = None
         self.bulk: deque[Frame] = deque()
         self._early: deque[Frame] = deque()
-        self._loop, self._owner, self._sock = loop, owner, sock
+        self._loop = loop
+        self._owner = owner
+        self._sock = sock
         self._is_leaving = False
         self._waiting: deque[tuple[str, bytes]] = deque()
         self._waiting_bytes = 0

@@ -105,16 +105,22 @@ class Sandbox:
         workspaces: Workspaces,
         owner: SandboxHost,
     ) -> None:
-        self._loop, self._config, self._executor = loop, config, executor
-        self._store, self._workspaces, self._owner = store, workspaces, owner
-        self.has_file, self.may_place = workspaces.has_file, workspaces.may_place
+        self._loop = loop
+        self._config = config
+        self._executor = executor
+        self._store = store
+        self._workspaces = workspaces
+        self._owner = owner
+        self.has_file = workspaces.has_file
+        self.may_place = workspaces.may_place
         self._folder = os.path.join(config.home, "runs")
         self.runs: dict[str, RunBatch] = {}  # by the key of each one's current run
         self._ranges: dict[str, LocalRange] = {}
         self._pause_reason = ""
         self._environ = environ = task_environ(config.home, config.program)
         # Programs are looked up once, because a folder on the PATH may hang later.
-        bash, ionice = which("bash", environ) or "/bin/bash", which("ionice", environ)
+        bash = which("bash", environ) or "/bin/bash"
+        ionice = which("ionice", environ)
         inherited = InheritedState(environ, bash, ionice, config.nice, owner.user_umask)
         self.supervisor = Supervisor(loop, inherited)
         self.program_detector = MissingProgramDetector(
@@ -129,7 +135,8 @@ class Sandbox:
         self._judge = Judge(
             loop, executor.killed, self.program_detector, self.disks, self._guard
         )
-        self._finder, self._writer = loop.thread(), loop.thread()
+        self._finder = loop.thread()
+        self._writer = loop.thread()
         os.makedirs(self._folder, 0o700, exist_ok=True)
         self._writer.do(partial(self._remove_outputs, os.listdir(self._folder)))
         # The control file outlives only a node that was killed; it ends with its pid.
@@ -168,7 +175,8 @@ class Sandbox:
         on_disk = [each for each in wanted if each.kind in conditions.ON_DISK]
         held = set(filter(self._holds, set(wanted).difference(on_disk)))
         if on_disk:
-            done, found = Event(self._loop.timers), filter(self._holds, on_disk)
+            done = Event(self._loop.timers)
+            found = filter(self._holds, on_disk)
             self._finder.submit(partial(held.update, found)).when_done(done.set)
             await done.wait(clock() + ANSWER_S)
         return held.copy()  # The thread may still be adding to it.
@@ -209,8 +217,10 @@ class Sandbox:
             self._folder, run_key, self._store, self._writer, on_write
         )
         capture.is_merged = record.needs.merges_output
-        run, key = LocalRun(run_key, record, capture), record.range_of(run_key)
-        run.attempt, run.units = attempt, units or {}
+        run = LocalRun(run_key, record, capture)
+        key = record.range_of(run_key)
+        run.attempt = attempt
+        run.units = units or {}
         known = self._ranges.get(key)
         if known is not None and not known.is_open:
             self._executor.on_unstarted(run_key)
@@ -249,7 +259,8 @@ class Sandbox:
 
     def pause(self, reason: str) -> None:
         """Freeze all tasks, and refuse runs that have not started; "" resumes them."""
-        was_paused, self._pause_reason = bool(self._pause_reason), reason
+        was_paused = bool(self._pause_reason)
+        self._pause_reason = reason
         if reason and not was_paused:
             self.supervisor.pause()
         elif was_paused and not reason:
@@ -312,7 +323,9 @@ class Sandbox:
 
     def _close(self, runs: LocalRange) -> None:
         """Let no further run of a range start, and report what is known of it."""
-        batch, was_open, runs.is_open = runs.batch, runs.is_open, False
+        batch = runs.batch
+        was_open = runs.is_open
+        runs.is_open = False
         if batch is not None and batch.followers and batch.execution is not None:
             batch.execution.slot.cut()  # The last run must be known first.
             return
@@ -404,7 +417,9 @@ class Sandbox:
             raise ValueError("not enough free memory")
 
     def _start(self, batch: RunBatch, task: PreparedRun, slot: Slot) -> Execution:
-        run, needs, waiting = batch.run, batch.run.record.needs, batch.range.waiting
+        run = batch.run
+        needs = batch.run.record.needs
+        waiting = batch.range.waiting
         variables = {
             "OMP_NUM_THREADS": str(needs.cores),
             **task.variables,
@@ -440,10 +455,12 @@ class Sandbox:
 
     def _set_memory_rules(self, execution: Execution, record: Record) -> None:
         """Another machine's task is repeated if it runs out of memory here."""
-        submitter, latest = record.needs.submitter, self.disks.latest
+        submitter = record.needs.submitter
+        latest = self.disks.latest
         execution.oom_kills = latest.oom_kills
         if execution.slot.binding.is_sealed:
-            execution.large_bytes, execution.may_swap = 0, False
+            execution.large_bytes = 0
+            execution.may_swap = False
         if submitter and submitter.node != self._executor.offer["lasting_id"]:
             execution.large_bytes = LARGE_SHARE * latest.memory
             may_move = record.may_move_for_memory() and not submitter.is_for_one_machine
@@ -455,7 +472,8 @@ class Sandbox:
             await self._await_last(batch, execution)
         else:
             await batch.changed.wait(clock() + GATHER_S)
-        run, is_announced = batch.run, False
+        run = batch.run
+        is_announced = False
         if run.record.needs.timeout:
             self.supervisor.limit(execution, run.record.needs.timeout)
         while not execution.is_gone:
@@ -490,7 +508,8 @@ class Sandbox:
     ) -> None:
         if execution.is_gone:
             return
-        pipes, changed = batch.run.capture.pipes, batch.changed
+        pipes = batch.run.capture.pipes
+        changed = batch.changed
         if 0 < received < PIPE_BYTES / 2:
             # Let lines accumulate. The fewer there are, the longer a pipe lasts.
             await changed.wait(clock() + GATHER_S / (1 + received / PAGE_BYTES))

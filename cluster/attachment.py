@@ -43,7 +43,8 @@ class Attachment:
         self.known.update(addresses)
         self.due = now + FIND_S
         if self.home:
-            self._line, self.due = [self.home], now
+            self._line = [self.home]
+            self.due = now
 
     def find(self, address: str) -> None:
         """Learn of a comrade that has just answered; it is dialled next."""
@@ -65,7 +66,9 @@ class Attachment:
 
     def on_up(self, now: float) -> None:
         """Learn that the dial has succeeded."""
-        self.at, self.dialling, self._line = self.dialling, "", []
+        self.at = self.dialling
+        self.dialling = ""
+        self._line = []
         self.is_moving = False
         self.due = now + RETURN_S if self.home not in ("", self.at) else NEVER
 
@@ -75,7 +78,8 @@ class Attachment:
         If it does not, the right one is dialled next. Only the first link is judged.
         """
         self.known.update(addresses)
-        index, self.index = self.index, None
+        index = self.index
+        self.index = None
         if index is None or not addresses:
             return True
         meant = in_order(addresses)[index % len(addresses)]
@@ -92,7 +96,8 @@ class Attachment:
 
     def on_lost(self, now: float, may_be_there: bool) -> None:
         """Learn that the link has ended, and whether its comrade is worth a dial."""
-        lost, self.at = self.at, ""
+        lost = self.at
+        self.at = ""
         line = dict.fromkeys([*self._line, self.home, lost, *in_order(self.known)])
         self._line = [a for a in line if a and (a != lost or may_be_there)]
         if not self.dialling:

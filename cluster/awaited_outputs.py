@@ -26,7 +26,8 @@ class OutputReader:
     ) -> None:
         # By task, in the order of printing; an unfinished task has none yet.
         self.unread: dict[str, Sequence[Content]] = {}
-        self._streams, self._on_finished = streams, on_finished
+        self._streams = streams
+        self._on_finished = on_finished
 
     def note(self, record: Record) -> None:
         """Add a task, or follow a change of one."""

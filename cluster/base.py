@@ -101,7 +101,8 @@ class Node:
         If the process was suspended (SIGSTOP, a sleeping machine), everything that it
         knows or is about to read is stale. It closes its links and starts afresh.
         """
-        gap, self.now = now - self.now, now
+        gap = now - self.now
+        self.now = now
         if gap > PAUSE_S and self.replicas.comrades:
             self.emit(Log(STALLED % gap))
             self.executor.hindrance = SUSPENDED
@@ -127,7 +128,8 @@ class Node:
         self._turn()
         if self.executor.is_stopping and not self.executor.mine:
             self._finish_stopping()
-        effects, self._effects = self._effects, []
+        effects = self._effects
+        self._effects = []
         return effects, self.next_at
 
     # --- peers and the disk -----------------------------------------------------------

@@ -29,7 +29,9 @@ class Clairvoyance:
 
     def __init__(self, node: Node, members: Membership, scheduler: Scheduler) -> None:
         self.ghosts: dict[str, AttachedGhost] = {}  # by link
-        self._node, self._members, self._scheduler = node, members, scheduler
+        self._node = node
+        self._members = members
+        self._scheduler = scheduler
         self._news: dict[str, News] = {}  # what each ghost was sent last
 
     def link_of(self, writer: str) -> str | None:
@@ -44,7 +46,8 @@ class Clairvoyance:
 
     def on_link(self, peer: str, writer: str) -> None:
         """Start working with a ghost."""
-        node, old = self._node, self.link_of(writer)
+        node = self._node
+        old = self.link_of(writer)
         if old is not None:
             node.close(old, "replaced")
         self.ghosts[peer] = AttachedGhost(writer, 0)
@@ -66,7 +69,8 @@ class Clairvoyance:
 
     def on_offer(self, peer: str, fields: Fields) -> bool:
         """Receive a ghost's offer; return whether it is the one that attaches it."""
-        members, ghost = self._members, self.ghosts[peer]
+        members = self._members
+        ghost = self.ghosts[peer]
         frame = parse_ghost_offer(fields)
         if ghost.writer in members.comrades():
             raise ValueError("a comrade cannot be a ghost")
@@ -74,7 +78,8 @@ class Clairvoyance:
             members.learn_term(frame["term"], is_ghosts=True)
         for former in frame["former"]:  # Their runs died with them.
             members.note_dead(former, has_said=True)
-        session, here = frame["session"], self._node.me.writer
+        session = frame["session"]
+        here = self._node.me.writer
         members.write_ghost(ghost.writer, here, frame["offer"], session)
         self.ghosts[peer] = AttachedGhost(ghost.writer, session, frame["former"])
         self._node.executor.tag([CLAIRVOYANT])

@@ -69,7 +69,8 @@ class Core(Node):
 
     def __init__(self, me: Identity, search: Matcher) -> None:
         super().__init__(me)
-        queue, inventory = self.queue, self.inventory
+        queue = self.queue
+        inventory = self.inventory
         facts = first_facts(self.executor.offer, me.node_id, me.writer, me.starts)
         self.members = Membership(facts, self)
         self.replicas.hears = self.members.hears
@@ -137,7 +138,8 @@ class Core(Node):
 
         A linked one has reported once its copy was equal, any other once it is heard.
         """
-        boxes, heard = self.replicas.boxes, self.members.component
+        boxes = self.replicas.boxes
+        heard = self.members.component
         for node, until in list(self._awaited.items()):
             has_reported = boxes[node].was_equal if node in boxes else node in heard
             if has_reported or self.is_due(until):
@@ -155,7 +157,8 @@ class Core(Node):
 
     def wake(self, now: float) -> None:
         """Set the time. After a suspension, the other comrades are awaited again."""
-        gap, links = now - self.now, self.members.links
+        gap = now - self.now
+        links = self.members.links
         others = {*self.members.component, *links} if gap > PAUSE_S and links else ()
         super().wake(now)
         if gap > LOOK_S:
@@ -213,7 +216,8 @@ class Core(Node):
                     self.send(local[worker.writer], "RELEASE", {"runs": [run_key]})
 
     def _count_down(self) -> None:
-        countdowns, members = self.scheduler.countdowns, self.members
+        countdowns = self.scheduler.countdowns
+        members = self.members
         if countdowns is None:
             return
         countdowns.step(has_met_others=not self.is_waiting())
@@ -262,7 +266,8 @@ class Core(Node):
         self._version = members.version
         self._clairvoyance.drop_moved()
         self.executor.term = max(self.executor.term, members.facts["ballot"].term)
-        names, present = members.names(), members.present.items()
+        names = members.names()
+        present = members.present.items()
         self.scheduler.know({w: (members.facts_of(i), names[i]) for w, i in present})
         self.scheduler.share(members.component, members.apart())
         if self.scheduler.countdowns is not None:
@@ -273,13 +278,15 @@ class Core(Node):
 
     def _purge_excess(self) -> None:
         """Purge the oldest finished tasks beyond `keep`, unless they are needed."""
-        packed, keep = self.queue.records.packed, self.queue.keep
+        packed = self.queue.records.packed
+        keep = self.queue.keep
         count = len(packed) - keep
         is_worthwhile = count > keep / 100  # A purge costs a frame to each peer.
         if not is_worthwhile or any(box.differs for box in self.replicas.comrades):
             return
         excess = list(islice(packed, min(count, FORGET)))
-        records, may_forget = self.queue.records, self.scheduler.may_forget
+        records = self.queue.records
+        may_forget = self.scheduler.may_forget
         needed = {k: None for k in excess if records[k].is_away or not may_forget(k)}
         for key in needed:  # Move it to the end, so that others have their turn.
             packed[key] = packed.pop(key)
@@ -358,7 +365,8 @@ class Core(Node):
         has to know of a run before it starts here (D2), and that keeps a second copy of
         its end. A clairvoyant stands for its ghosts.
         """
-        members, links = self.members, self.members.links
+        members = self.members
+        links = self.members.links
         if peer == members.facts["ballot"].leader or peer not in links:
             return SendUrgency.NOW
         workers = {
@@ -473,7 +481,8 @@ class Core(Node):
 
     def holders(self, digest: str) -> list[str]:
         """Return the other nodes that have a large content; its origin comes last."""
-        present, copies = self.members.present, self.inventory.copies(digest)
+        present = self.members.present
+        copies = self.inventory.copies(digest)
         others = set(self.inventory.holders(digest)) & present.keys() - {self.me.writer}
         ranked = sorted(others, key=lambda writer: (not copies[writer].source, writer))
         return [present[writer] for writer in ranked]

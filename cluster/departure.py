@@ -97,7 +97,8 @@ class _ContextWithout:
     """The scheduler, as the rules would see it if only some workers remained."""
 
     def __init__(self, scheduler: Scheduler, staying: dict[str, Worker]) -> None:
-        self._scheduler, self._staying = scheduler, staying
+        self._scheduler = scheduler
+        self._staying = staying
 
     def __getattr__(self, name: str) -> object:
         return getattr(self._scheduler, name)
@@ -130,7 +131,8 @@ class _Precedents:
 
     def learn(self, core: Core, label: str) -> bool:
         """Examine some more finished tasks. Return whether there were any."""
-        records, keys = core.queue.records, core.queue.labels.get(label, ())
+        records = core.queue.records
+        keys = core.queue.labels.get(label, ())
         amended = core.scheduler.traces.amended.get(label, set()) - self._amended
         self._amended |= amended
         self._examined -= amended
@@ -144,7 +146,8 @@ class _Precedents:
         return bool(batch)
 
     def _learn_run(self, run: Run, file_type: str) -> None:
-        detail, way = run.detail, way_of(run.detail)
+        detail = run.detail
+        way = way_of(run.detail)
         self._has_missed |= bool(run.evidence.missed)
         trace = detail.get("trace", NO_CONTENT)
         if "traced" in detail:
@@ -157,7 +160,8 @@ class _Precedents:
 
     def cover(self, pairing: Pairing, types: set[str]) -> _Decision:
         """Return whether tasks of some types are known to succeed in such a pairing."""
-        way, trace = pairing.choice.way, NO_CONTENT
+        way = pairing.choice.way
+        trace = NO_CONTENT
         if way is not Way.PLAIN:
             trace = pairing.context.trace_of(pairing.record) or trace
         elif self._has_missed:
@@ -188,7 +192,8 @@ class Departure:
     """Answers repeatedly for the machine of a writer: this comrade or its ghost."""
 
     def __init__(self, core: Core, writer: str) -> None:
-        self._core, self._writer = core, writer
+        self._core = core
+        self._writer = writer
         self._staying: dict[str, Worker] = {}  # by writer
         self._keepers: set[str] = set()  # the comrades among them
         self._in_memory = False  # those have no durable storage
@@ -245,7 +250,8 @@ class Departure:
         with_disks = {
             writer for writer in keepers if workers[writer].has_durable_storage
         }
-        keepers, self._in_memory = with_disks or keepers, not with_disks
+        keepers = with_disks or keepers
+        self._in_memory = not with_disks
         if not keepers >= self._keepers:
             self._copied.clear()
         self._keepers = keepers
@@ -285,7 +291,8 @@ class Departure:
         return has_record and core.safety.is_safe(record, self._in_memory)
 
     def _could_run(self, record: Record, types: set[str]) -> _Decision:
-        scheduler, submitter = self._core.scheduler, record.needs.submitter
+        scheduler = self._core.scheduler
+        submitter = record.needs.submitter
         context = cast(RuleContext, _ContextWithout(scheduler, self._staying))
         loses_caller = submitter is not None and context.caller_of(record) is None
         if submitter and loses_caller and not (submitter.may_repeat and record.label):
@@ -337,7 +344,8 @@ def without_dependents(core: Core, records: Iterable[Record]) -> Iterator[Record
 def _needs_caller(scheduler: Scheduler, record: Record) -> bool:
     if record.needs.submitter is None:
         return False
-    caller, rules = scheduler.caller_of(record), list(SOFTWARE)
+    caller = scheduler.caller_of(record)
+    rules = list(SOFTWARE)
     if caller and Pairing(scheduler, caller, record, 0.0).passes([CONDITIONS]):
         rules.append(CONDITIONS)  # They may hold nowhere else.
     others = {w.writer: w for w in scheduler.workers.values() if w is not caller}

@@ -53,7 +53,8 @@ def clipped(texts: Iterable[Text]) -> list[Text]:
 
     A condition that is left out counts as false until earlier ones are not needed.
     """
-    kept, size = [], 0
+    kept = []
+    size = 0
     for text in sorted(texts):
         size += len(canonical(text)) + 1
         if size >= CLIPPED_BYTES_MAX:

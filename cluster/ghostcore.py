@@ -178,7 +178,8 @@ class GhostCore(Node):
 
     def _forget(self) -> None:
         """Drop the oldest records if there are too many."""
-        records, executor = self.queue.records, self.executor
+        records = self.queue.records
+        executor = self.executor
         if len(records) > RECORDS_MAX:
             needed = {*executor.mine.values(), *executor.changed, *self.untold}
             oldest = list(records)[: RECORDS_MAX // 10]
@@ -216,7 +217,9 @@ class GhostCore(Node):
         if self.peer:
             self.close(self.peer, "closing")
         self.choice.on_up(self.now)
-        self.peer, self.clairvoyant, self._offered = peer, "", None
+        self.peer = peer
+        self.clairvoyant = ""
+        self._offered = None
         self._heard_at = self._beat_at = self.now
         self._session += 1
         self.replicas.on_link(peer)
@@ -227,7 +230,8 @@ class GhostCore(Node):
             self.replicas.on_lost(peer)
             self.reports.on_lost(peer)
             self.peer = self.clairvoyant = ""
-            self._wanted, self._requirements = None, ()
+            self._wanted = None
+            self._requirements = ()
             self.choice.on_lost(self.now, why not in ("silent", "stopping"))
 
     def way_to(self, node_id: str) -> str | None:

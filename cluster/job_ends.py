@@ -123,9 +123,11 @@ def _may_run(core: Core, keys: Iterable[str], is_blocked: Blocker) -> bool:
 
 
 def _count(core: Core, keys: set[str]) -> JobEnd:
-    records, retries = core.queue.records, core.queue.tries
+    records = core.queue.records
+    retries = core.queue.tries
     origins = {key: root for root in retries for key in retries[root]}
-    roots, done = {origins.get(key, key) for key in keys}, 0
+    roots = {origins.get(key, key) for key in keys}
+    done = 0
     for root in roots:
         tries = [key for key in (root, *retries.get(root, ())) if key in records]
         if tries:

@@ -64,7 +64,8 @@ def expectation(verbs: Mapping[str, object], args: list[str]) -> Expectation:
     function, *typed = (args[1:] + [""])[: int(args[0]) + 1]
     if not function.startswith(PREFIX):  # the command `leoronic`
         function, typed = (PREFIX + typed[0], typed[1:]) if typed[1:] else ("", typed)
-    verb, start = function[len(PREFIX) :], typed[-1]
+    verb = function[len(PREFIX) :]
+    start = typed[-1]
     verb = ALIASES.get(verb, verb)
     if verb in ("", "help"):
         flags = ["--all"] if verb else LAUNCHER_OPTIONS.split()
@@ -100,7 +101,8 @@ def _argument(verb: str, start: str, synopsis: str) -> Expectation:
 
 async def _tasks_and_jobs(call: Call, expected: Expectation) -> list[str]:
     """Return the names of jobs, and the newest ids, that are useful for a verb."""
-    queue, start = call.core.queue, expected.start
+    queue = call.core.queue
+    start = expected.start
     useful = VERBS[expected.verb].tab_states
     ages = {key: age for age, key, state in queue.records.heads() if state in useful}
     await call.checkpoint()

@@ -198,7 +198,8 @@ class SocketClient:
     def __init__(self, control: Control, sock: socket.socket) -> None:
         self.connection = control.connect(detach=self._detach)
         self.connection.inbox.on_room = self._watch
-        self._control, self._sock = control, sock
+        self._control = control
+        self._sock = sock
         control.clients[self] = None
         sock.setblocking(False)
         # A question and its reply are small writes, which must not wait for an ACK.
@@ -212,7 +213,8 @@ class SocketClient:
     def _watch(self) -> None:
         if not self._is_open:
             return
-        loop, descriptor = self._control.role.loop, self._sock.fileno()
+        loop = self._control.role.loop
+        descriptor = self._sock.fileno()
         if self.connection.inbox.is_full:
             loop.unwatch(descriptor)
         else:
@@ -272,7 +274,8 @@ class GhostClient:
         self.connection = control.connect(ghost=stream.to)
         self.connection.inbox.on_room = self._resume
         self.connection.feed(control.token + b"\0")  # The link has proved the cookie.
-        self._control, self._stream = control, stream
+        self._control = control
+        self._stream = stream
         self._room: LoopFuture[None] = LoopFuture()
         self._is_sending = self._is_sent = False
         stream.patience = NEVER

@@ -30,7 +30,8 @@ async def translate(call: Call) -> None:
         values = [line.rstrip("\r") for line in text.lstrip("\ufeff").split("\n")]
         if not values[-1]:
             values.pop()
-        call.name, call.args = "add_sweep", [*fields, "--", *values]
+        call.name = "add_sweep"
+        call.args = [*fields, "--", *values]
     else:
         call.name = RENAMED.get(call.name, call.name)
 

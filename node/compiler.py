@@ -56,13 +56,15 @@ class Compiler:
     """The node's end of that process."""
 
     def __init__(self, loop: Loop) -> None:
-        self._loop, self._pid = loop, 0
+        self._loop = loop
+        self._pid = 0
         self._paths = uncompiled(program.FOLDER)
         if self._paths:
             loop.timers[self._start] = loop.clock() + DELAY_S
 
     def _start(self) -> None:
-        argv, self._paths = [*node.command(__name__), *self._paths], []
+        argv = [*node.command(__name__), *self._paths]
+        self._paths = []
         with suppress(OSError), open(os.devnull, "r+b") as null:
             self._pid = processes.spawn(argv[0], argv, os.environ, [null.fileno()] * 3)
             self._reap()

@@ -38,7 +38,8 @@ class FileChanged(OSError):
 
     def __init__(self, digest: str, path: str) -> None:
         super().__init__(self.TEXT)
-        self.digest, self.path = digest, path
+        self.digest = digest
+        self.path = path
 
 
 def words(error: Exception) -> str:

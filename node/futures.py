@@ -51,8 +51,11 @@ class LoopFuture(Generic[T]):
         """Supply either outcome. Without arguments, the result is None."""
         if self.is_done:
             return
-        self.is_done, self._result, self._error = True, result, error
-        callbacks, self._callbacks = self._callbacks, []
+        self.is_done = True
+        self._result = result
+        self._error = error
+        callbacks = self._callbacks
+        self._callbacks = []
         for callback in callbacks:
             callback()
 
@@ -114,7 +117,8 @@ class Activity:
     def _advance(self) -> None:
         self._awaited = None
         while True:
-            error, self._interruption = self._interruption, None
+            error = self._interruption
+            self._interruption = None
             try:
                 if error is None:
                     awaited = self._coroutine.send(None)

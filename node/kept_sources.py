@@ -35,7 +35,8 @@ class KeptSources:
 
     def __init__(self, folder: str, copies: int) -> None:
         """`copies` is the descriptor of an empty file. Raises OSError."""
-        self._folder, self._copies = folder, copies
+        self._folder = folder
+        self._copies = copies
         self._kept: dict[str, _Kept] = {}  # by the module's name
         with open(copies, "wb", closefd=False) as file:
             for path in program.list_files(folder):
@@ -68,7 +69,8 @@ class KeptSources:
 
     def exec_module(self, module: ModuleType) -> None:
         """Run a module's kept source."""
-        source, path = self._source(module.__name__), str(module.__file__)
+        source = self._source(module.__name__)
+        path = str(module.__file__)
         exec(compile(source, path, "exec", dont_inherit=True), vars(module))
 
 

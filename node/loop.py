@@ -148,7 +148,8 @@ class Loop:
 
     def _select(self, wait_s: float) -> bool:
         """Wait for descriptors, call their functions, and return if any had news."""
-        ready, has_news = self._selector.select(wait_s), False
+        ready = self._selector.select(wait_s)
+        has_news = False
         self._busy_at = self.clock() + BUSY_S
         self.on_wake()
         for key, events in ready:

@@ -56,7 +56,8 @@ def archive(folder: str = FOLDER, extra: Mapping[str, bytes] | None = None) -> b
 
         def add(name: str, data: bytes, mode: int) -> None:
             entry = tarfile.TarInfo(name)
-            entry.size, entry.mode = len(data), mode
+            entry.size = len(data)
+            entry.mode = mode
             tar.addfile(entry, io.BytesIO(data))
 
         for path in list_files(folder):

@@ -123,7 +123,8 @@ class RelayConnection:
     def __init__(self, loop: Loop, home: str) -> None:
         import subprocess
 
-        self._reader, self._writer = loop.thread(), loop.thread()
+        self._reader = loop.thread()
+        self._writer = loop.thread()
         # The relay's stdout: its address arrives this way, and ghosts' sockets leave.
         self._socket, theirs = socket.socketpair()
         stdin, self._lifeline = os.pipe()
@@ -220,7 +221,10 @@ class Relay:
     ) -> None:
         self.links: set[str] = set()  # of ghosts, by the names that the core knows
         self._arriving: set[str] = set()  # links on which TLS is not up yet
-        self._loop, self._core, self._owner, self._home = loop, core, owner, home
+        self._loop = loop
+        self._core = core
+        self._owner = owner
+        self._home = home
         self._connection: RelayConnection | None = None
 
     def adopt(self, link: net.Link) -> None:
@@ -372,7 +376,8 @@ def main(arguments: list[str]) -> None:
     from multiprocessing.managers import BaseManager
 
     signal.signal(signal.SIGTERM, signal.SIG_IGN)  # It ends with the comrade.
-    key, ghosts = os.read(0, KEY_BYTES), Ghosts(*arguments)
+    key = os.read(0, KEY_BYTES)
+    ghosts = Ghosts(*arguments)
     BaseManager.register("ghosts", lambda: ghosts)
     address = "\0leoronic-relay-" + os.urandom(8).hex()  # abstract: it leaves no file
     server = BaseManager(address, key).get_server()

@@ -14,7 +14,8 @@ class Remembered(Generic[Value]):
 
     def __init__(self, size_max: int) -> None:
         self._entries: dict[Hashable, tuple[object, Value, int]] = {}
-        self._size, self._size_max = 0, size_max
+        self._size = 0
+        self._size_max = size_max
         _clearers.append(self._clear)
 
     def get(self, key: Hashable, version: object = None) -> Value | None:
@@ -34,7 +35,8 @@ class Remembered(Generic[Value]):
         return value
 
     def _clear(self) -> None:
-        self._entries, self._size = {}, 0
+        self._entries = {}
+        self._size = 0
 
 
 def forget_all() -> None:

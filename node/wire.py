@@ -163,7 +163,8 @@ class Codec:
         former: Sequence[bytes] = (),
     ) -> None:
         """`former` are earlier cookies that are still accepted, the newest first."""
-        self.is_client, self.is_up = is_client, False
+        self.is_client = is_client
+        self.is_up = False
         self.peer: PeerHello | None = None
         self.version = PROTOCOL  # the peer's
         self.session: TlsSession | None = None
@@ -184,7 +185,8 @@ class Codec:
     def after_proof(cls, peer: PeerHello, keys: SessionKeys) -> Codec:
         """Return a server's codec for a link whose proof another process has made."""
         codec = cls(b"0" * 64, peer, is_client=False)  # This cookie is never used.
-        codec.peer, codec.keys = peer, keys
+        codec.peer = peer
+        codec.keys = keys
         return codec
 
     @property
@@ -242,7 +244,8 @@ class Codec:
 
     def _on_choice(self, message: bytes) -> None:
         """As the server: check the client's proof against the one cookie it names."""
-        chosen, proof = message[:FINGERPRINT_BYTES], message[FINGERPRINT_BYTES:]
+        chosen = message[:FINGERPRINT_BYTES]
+        proof = message[FINGERPRINT_BYTES:]
         if chosen not in self._accepted:
             raise Closed(LinkEnd.WRONG_COOKIE)
         self._key = self._accepted[chosen]
@@ -292,7 +295,9 @@ class Codec:
 
     def _frames(self) -> list[Frame]:
         """Remove the complete frames from what was received, and return them."""
-        data, start, frames = self._received, 0, []
+        data = self._received
+        start = 0
+        frames = []
         while len(data) >= start + HEAD.size:
             size, number = HEAD.unpack_from(data, start)
             if size > FRAME_BYTES_MAX or number >= len(KINDS):

@@ -79,7 +79,8 @@ def _content(value: object) -> Content:
 
 
 def _runs(value: object) -> dict[str, Run]:
-    encoded, runs = mapping(value), {}
+    encoded = mapping(value)
+    runs = {}
     if len(encoded) > RUNS_MAX:
         raise ValueError("too many runs")
     for run_key, run in encoded.items():
@@ -193,7 +194,8 @@ class LazyText:
 
 def decode(text: str) -> Record:
     """Make a record from its JSON text, or raise ValueError (D9)."""
-    record, name = Record(), "a record"
+    record = Record()
+    name = "a record"
     try:
         text.encode("ascii")  # Hashes, disks and packed records rely on this.
         # The key and the command are required: their empty defaults are refused.

@@ -42,7 +42,8 @@ def text_of(flags: Collection[str]) -> str:
 
 def is_older(own: str, submitters: str) -> bool:
     """Return whether a processor lacks some features of another one of its family."""
-    has, wanted = _mask_in(own), _mask_in(submitters)
+    has = _mask_in(own)
+    wanted = _mask_in(submitters)
     shared = has & wanted & ~_AES  # Both families have that name.
     return bool(shared and wanted & ~has)
 

@@ -57,7 +57,8 @@ def absorb(one: Record, other: Record) -> Record:
 
 def outranks(one: Run, other: Run) -> bool:
     """Return whether one copy of a run wins over another."""
-    ours, theirs = _rank(one), _rank(other)
+    ours = _rank(one)
+    theirs = _rank(other)
     if ours != theirs or one.detail == other.detail:
         return ours > theirs
     return sorted(one.detail.items()) > sorted(other.detail.items())

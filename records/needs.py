@@ -152,7 +152,8 @@ class Needs(NamedTuple):
     @property
     def allows_copies(self) -> bool:
         """Whether a run may get a second copy. Without --race, that is sealed."""
-        submitter, conditions = self.submitter, self.worker_conditions
+        submitter = self.submitter
+        conditions = self.worker_conditions
         if submitter and (submitter.is_for_one_machine or not submitter.may_repeat):
             return False
         if self.race:

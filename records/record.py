@@ -316,7 +316,9 @@ class Record:
         self.account = ""  # see `owner`
         self.added = 0.0  # wall clock, for display
         self.name = self.origin = self.command = self.value = ""
-        self.label, self.home, self.needs = NO_LABEL, NO_HOME, NO_NEEDS
+        self.label = NO_LABEL
+        self.home = NO_HOME
+        self.needs = NO_NEEDS
         # These only ever grow.
         self.deleted = False
         self.cancelled = False  # its worker deletes it, unless it has already finished
@@ -506,7 +508,8 @@ def derive(record: Record) -> State:
     """Compute a task's state: deleted, else done, else failed, else running."""
     if record.deleted:
         return State.DELETED
-    state, failures = State.WAITING, 0
+    state = State.WAITING
+    failures = 0
     for run in record.runs.values():
         if run.phase in LIVING:
             state = state if run.is_queued else State.RUNNING

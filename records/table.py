@@ -75,7 +75,8 @@ class Records(Mapping[str, Record]):
 
     def pack(self, key: str, text: str) -> None:
         """Keep a record as compressed text: 100,000 of them take about 25 MiB."""
-        record, data = self.live.pop(key), text.encode("ascii")
+        record = self.live.pop(key)
+        data = text.encode("ascii")
         state = _STATES.index(record.state)
         if self._waste >= WASTE_BYTES_MAX and len(self._models) < MODELS_MAX:
             self._models.append(data[-_MODEL_BYTES:])

@@ -78,7 +78,9 @@ class ResultDeliveries:
         protected: Protected,
         core: Callable[[], Core],
     ) -> None:
-        self._owner, self._node_id, self._core = owner, node_id, core
+        self._owner = owner
+        self._node_id = node_id
+        self._core = core
         self._journal = journal = Journal(os.path.join(owner.config.home, JOURNAL_NAME))
         parts = owner.loop, owner.streams, owner.files, owner.store.contents
         site = DeliverySite(
@@ -172,8 +174,10 @@ class ResultDeliveries:
         overwrite: bool,
         interim: Sequence[Content] = (),
     ) -> DeliveryRequest:
-        run, workspace = record.runs[run_key], record.needs.workspace
-        submitter, traces = record.needs.submitter, self._core().scheduler.traces
+        run = record.runs[run_key]
+        workspace = record.needs.workspace
+        submitter = record.needs.submitter
+        traces = self._core().scheduler.traces
         is_in_view = way_of(run.detail).has_callers_programs
         origin = Origin(
             run=run_key,
@@ -209,7 +213,8 @@ class ResultDeliveries:
         self, origin: Origin, record: Record, large: Sequence[Content]
     ) -> Origin:
         """Add what other tasks need of a task's inputs, and of its large results."""
-        core, digests = self._core(), [content.digest for content in large]
+        core = self._core()
+        digests = [content.digest for content in large]
         users = core.inputs.users
         inputs = record.needs.files if record.needs.data.is_large else ()
         is_needed = any(d in users or core.unbounded.uses[d] > 1 for d in digests)

@@ -51,8 +51,12 @@ class Gauges:
         streams: Streams,
         links: Mapping[str, net.Link],
     ) -> None:
-        self._loop, self._core, self._sandbox = loop, core, sandbox
-        self._streams, self._links, self._offer = streams, links, core.executor.offer
+        self._loop = loop
+        self._core = core
+        self._sandbox = sandbox
+        self._streams = streams
+        self._links = links
+        self._offer = core.executor.offer
         self._waited_s: dict[str, float] = {}  # by run, at the last look
         self._awaited: set[str] = set()  # digests that are fetched for a task
         self._active_at = 0.0
@@ -76,7 +80,9 @@ class Gauges:
         timers[self._look] = min(timers.get(self._look, soon), soon)
 
     def _look(self) -> None:
-        offer, runs, before = self._offer, self._sandbox.runs, self._waited_s
+        offer = self._offer
+        runs = self._sandbox.runs
+        before = self._waited_s
         waited = self._waited_s = {k: r.way.fetching_s() for k, r in runs.items()}
         least_s = FETCHING_SHARE * LOOK_S
         offer["fetching"] = [k for k in runs if waited[k] > before.get(k, 0) + least_s]
@@ -88,7 +94,8 @@ class Gauges:
             and not batch.run.capture.out.size
         }
         offer["resting"] = [key for key, each in runs.items() if self._is_resting(each)]
-        incoming, writer = self._core.inventory.incoming, self._core.me.writer
+        incoming = self._core.inventory.incoming
+        writer = self._core.me.writer
         self._awaited = {each for each in self._awaited if (writer, each) in incoming}
         if offer["fetching"] or self._awaited:
             self._active_at = clock()
@@ -101,7 +108,8 @@ class Gauges:
             self._loop.timers[self._look] = clock() + min(pause_s, most_s)
 
     def _is_resting(self, batch: RunBatch) -> bool:
-        execution, submitter = batch.execution, batch.run.record.needs.submitter
+        execution = batch.execution
+        submitter = batch.run.record.needs.submitter
         if not (
             execution and submitter and submitter.node == self._offer["lasting_id"]
         ):

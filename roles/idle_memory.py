@@ -28,8 +28,11 @@ class IdleMemory:
     def __init__(
         self, loop: Loop, queue: Queue, drop_caches: Callable[[], None]
     ) -> None:
-        self._loop, self._queue, self._drop_caches = loop, queue, drop_caches
-        self._version, self._cpu_s = queue.version, time.process_time()
+        self._loop = loop
+        self._queue = queue
+        self._drop_caches = drop_caches
+        self._version = queue.version
+        self._cpu_s = time.process_time()
         self._collected_cpu_s = self._cpu_s
 
     def follow(self) -> None:

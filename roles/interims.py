@@ -26,7 +26,8 @@ async def answer(
     if not isinstance(way, (PlainWay, DummyWay, ViewWay)) or sandbox.is_void(run):
         raise ValueError("the run has no results")
     files = way.live_files()
-    interim, directory = Interim(files), files.directory
+    interim = Interim(files)
+    directory = files.directory
 
     async def in_thread(function: Callable[[], T]) -> T:
         try:

@@ -21,7 +21,9 @@ UNKNOWN_BACKLOG = 10.0  # A ghost knows only whether any task waits.
 
 class _Announcer:
     def __init__(self, loop: Loop, core: Node) -> None:
-        self._loop, self._node, self._offer = loop, core, core.executor.offer
+        self._loop = loop
+        self._node = core
+        self._offer = core.executor.offer
 
     def is_idle(self) -> bool:
         return not self._node.executor.mine
@@ -55,7 +57,8 @@ class ComradeJobAnswers(_Announcer):
 
     def has_strangers(self, record: Record) -> bool:
         """Return whether some worker could use its programs only through a view."""
-        submitter, caller = record.needs.submitter, self._scheduler.caller_of(record)
+        submitter = record.needs.submitter
+        caller = self._scheduler.caller_of(record)
         if submitter is None or caller is None:
             return False
         return any(

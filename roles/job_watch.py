@@ -30,7 +30,8 @@ async def answer(control: CallContext, stream: Stream, watched: list[str]) -> No
     """Read a NoticeSubject, and reply with its JobEnd or with null."""
     job, spans = json.loads(await stream.read_all())
     subject = NoticeSubject(job, tuple(KeySpan(*span) for span in spans))
-    end, core = None, cast("Core", control.role.core)
+    end = None
+    core = cast("Core", control.role.core)
     watched.append(job)
     try:
         end = await _watch(control, subject, watched)
@@ -46,10 +47,12 @@ async def answer(control: CallContext, stream: Stream, watched: list[str]) -> No
 async def _watch(
     control: CallContext, subject: NoticeSubject, watched: list[str]
 ) -> JobEnd | None:
-    loop, core = control.role.loop, cast("Core", control.role.core)
+    loop = control.role.loop
+    core = cast("Core", control.role.core)
     deadline = core.now + WATCH_S
     while core.now < deadline:
-        began, version = loop.clock(), core.queue.version
+        began = loop.clock()
+        version = core.queue.version
         end = end_of(core, subject, hopeless)
         if end is not None:
             return end

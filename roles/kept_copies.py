@@ -36,7 +36,9 @@ class KeptCopies:
     """Keeps one node within the bound."""
 
     def __init__(self, loop: Loop, streams: Streams, store: Store, core: Node) -> None:
-        self._loop, self._streams, self._store = loop, streams, store
+        self._loop = loop
+        self._streams = streams
+        self._store = store
         self._core = core
         self._contents = store.contents
         self._seen = core.queue.version, 0
@@ -52,11 +54,13 @@ class KeptCopies:
         """Notice changes. This is called in each turn of the loop."""
         state = self._core.queue.version, len(self._contents.held)
         if state != self._seen and self._contents.held and not self._is_busy:
-            self._seen, self._again_s = state, REST_S
+            self._seen = state
+            self._again_s = REST_S
             self._look_in(self._rest_s)
 
     def _look_in(self, seconds: float) -> None:
-        timers, due = self._loop.timers, self._loop.clock() + seconds
+        timers = self._loop.timers
+        due = self._loop.clock() + seconds
         timers[self._start] = min(timers.get(self._start, due), due)
 
     def _start(self) -> None:
@@ -73,7 +77,8 @@ class KeptCopies:
             self._is_busy = False
 
     async def _trim(self) -> None:
-        contents, began = self._contents, self._loop.clock()
+        contents = self._contents
+        began = self._loop.clock()
         counts_chunks = not self._core.executor.mine
         digests = await self._store.disk.submit(self._candidates, counts_chunks)
         if not digests:
@@ -92,7 +97,8 @@ class KeptCopies:
         own = self._core.surplus_among(digests)
         if not self._contents.is_ghosts:
             return own
-        asked, surplus = sorted(own), set()
+        asked = sorted(own)
+        surplus = set()
         for start in range(0, len(asked), ASKED_MAX):
             some = asked[start : start + ASKED_MAX]
             answer = await self._streams.ask(
@@ -135,9 +141,11 @@ class KeptCopies:
         return self._chunks[1]
 
     def _remove(self, surplus: set[str], counts_chunks: bool, began: float) -> None:
-        contents, now = self._contents, time.time()
+        contents = self._contents
+        now = time.time()
         sizes = {digest: contents.held.get(digest, 0) for digest in surplus}
-        bound, total = contents.kept_bytes_max(), sum(sizes.values())
+        bound = contents.kept_bytes_max()
+        total = sum(sizes.values())
         if counts_chunks:  # They include programs, which every later job would miss.
             bound -= self._chunk_bytes(max(bound - total, bound // 2))
         if total <= bound:

@@ -105,7 +105,9 @@ class Machine(Generic[CoreT]):
 
     def equip(self, links: dict[str, net.Link]) -> None:
         """Create the parts that run tasks and move files."""
-        core, config, loop = self.core, self.config, self.loop
+        core = self.core
+        config = self.config
+        loop = self.loop
         self._links = links
         loop.on_wake = lambda: core.wake(clock())
         loop.on_busy = self._on_busy

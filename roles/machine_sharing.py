@@ -38,8 +38,11 @@ class MachineSharing:
         sandbox: Sandbox,
         tell: Callable[[str], None],
     ) -> None:
-        self._loop, self._config, self._core = loop, config, core
-        self._sandbox, self._tell = sandbox, tell
+        self._loop = loop
+        self._config = config
+        self._core = core
+        self._sandbox = sandbox
+        self._tell = tell
         self._reason = ""
         self._problem: tuple[str, str] | None = None
         self._load: OtherLoad | None = None
@@ -96,14 +99,16 @@ class MachineSharing:
         return bool(self._sensed or self._config.hours or not self._config.battery)
 
     def _is_off_hours(self) -> bool:
-        hours, now = self._config.hours, time.localtime()
+        hours = self._config.hours
+        now = time.localtime()
         minute = now.tm_hour * 60 + now.tm_min
         return hours is not None and not hours.contains(now.tm_wday, minute)
 
     async def _watch(self) -> None:
         thread = self._loop.thread()
         while self._is_watching():
-            reading, problem = SensorReading(), self._problem
+            reading = SensorReading()
+            problem = self._problem
             if self._sensed:
                 reading, problem = await thread.submit(self._sense)
             if not self._config.battery:
@@ -137,7 +142,9 @@ class MachineSharing:
     def _read_sensors(self) -> tuple[SensorReading, tuple[str, str] | None]:
         from node.running import sensors
 
-        config, reading, problem = self._config, SensorReading(), None
+        config = self._config
+        reading = SensorReading()
+        problem = None
         if config.yields:
             self._load = self._load or sensors.OtherLoad()
             reading = reading._replace(other_cores=self._load.cores())

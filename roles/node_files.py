@@ -39,17 +39,22 @@ class NodeFiles:
     _views: ViewKeeper | None
 
     def __init__(self, owner: FilesHost, node_id: str, offer: Offer) -> None:
-        config, loop, streams = owner.config, owner.loop, owner.streams
-        self._owner, self._node_id = owner, node_id
+        config = owner.config
+        loop = owner.loop
+        streams = owner.streams
+        self._owner = owner
+        self._node_id = node_id
         self._protected = Protected(config.program, config.home, cookie_places(config))
         self.folder = WorkingDirectory(loop, streams, config.directory, self._protected)
         self._slots: ReusableWorkspaces | None = None
         self._has_queue = False
-        notes, contents = os.path.join(config.home, "runs"), owner.store.contents
+        notes = os.path.join(config.home, "runs")
+        contents = owner.store.contents
         self.runs = RunFiles(loop, config.directory, notes, contents, self._open_way)
         self._deliveries: ResultDeliveries | None = None
         streams.handlers[Service.DELIVER] = self._on_deliver
-        self._offer, self._views = offer, None
+        self._offer = offer
+        self._views = None
         self._servers = ViewServers(loop, config, self._on_viewless)
         streams.handlers[Service.VIEW] = lambda stream: self.views().service.serve(
             stream
@@ -59,7 +64,8 @@ class NodeFiles:
 
     def attach(self, core: Core) -> None:
         """On a comrade: supply the core, which has the queue."""
-        self._core, self._has_queue = core, True
+        self._core = core
+        self._has_queue = True
         handlers = self._owner.streams.handlers
         handlers[Service.CHAIN] = lambda stream, key, known: (
             self._workspaces().chains.serve_links(stream, key, known)
@@ -90,7 +96,8 @@ class NodeFiles:
         return self._slots
 
     def _open_way(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
-        way, record = self._way_for(runs, recorder), runs[0].record
+        way = self._way_for(runs, recorder)
+        record = runs[0].record
         piece = record.needs.piece
         if piece is None:
             return way
@@ -144,7 +151,8 @@ class NodeFiles:
         from roles.job_answers import ComradeJobAnswers, GhostJobAnswers
 
         if self._views is None:
-            owner, config = self._owner, self._owner.config
+            owner = self._owner
+            config = self._owner.config
             site = SourceSite(
                 owner.store.contents,
                 [config.home, *cookie_places(config)],
@@ -176,7 +184,8 @@ class NodeFiles:
     def _shelve(self, contents: Sequence[Content], are_traces: bool) -> None:
         from node.contents.cached_packs import PACK, TRACE, CachedPacks
 
-        owner, digests = self._owner, [content.digest for content in contents]
+        owner = self._owner
+        digests = [content.digest for content in contents]
         cached_packs = CachedPacks(owner.config.home, owner.store.contents)
         owner.loop.in_thread(cached_packs.note, TRACE if are_traces else PACK, digests)
 

@@ -22,7 +22,8 @@ class NoticeServices:
     """One node's handlers. It also takes up the notices of earlier processes."""
 
     def __init__(self, control: CallContext, tell: Callable[[str], None]) -> None:
-        self._control, self._tell = control, tell
+        self._control = control
+        self._tell = tell
         self._folder = os.path.join(control.role.config.home, FOLDER_NAME)
         self._notices: Notices | None = None
         self._watched: list[str] = []  # see job_watch.py

@@ -41,7 +41,8 @@ class Notice:
         self.subject = NoticeSubject(job, tuple(KeySpan(*span) for span in spans))
         self.line = ShellLine(*fields["line"])
         self.asking: Activity | None = None  # until the job has ended
-        self.pid, self.started_at = 0, 0.0
+        self.pid = 0
+        self.started_at = 0.0
         self.is_over = False
         self.output = self.failure = ""
 
@@ -60,7 +61,9 @@ class Notices:
     """One node's notices."""
 
     def __init__(self, role: Role, folder: str, tell: Callable[[str], None]) -> None:
-        self._role, self._folder, self._tell = role, folder, tell
+        self._role = role
+        self._folder = folder
+        self._tell = tell
         self._thread = role.loop.thread()  # It keeps writes and starts in order.
         self._notices: dict[str, Notice] = {}  # by name, oldest first
         self._changed = Event(role.loop.timers)
@@ -148,7 +151,8 @@ class Notices:
         self._changed.set()
 
     async def _await_end(self, subject: NoticeSubject) -> JobEnd:
-        role, judges = self._role, cycle(subject.judges)
+        role = self._role
+        judges = cycle(subject.judges)
         while True:
             stream = role.streams.open(next(judges), Service.JOB_END, ANSWER_S)
             with closing(stream), suppress(OSError):
@@ -173,7 +177,8 @@ class Notices:
                     notice.failure = f"{notice.title} cannot start yet: {error}"
                     self._tell(notice.failure)
                 await loop.sleep(RESTART_S)
-        notice.pid, notice.failure = process.pid, ""
+        notice.pid = process.pid
+        notice.failure = ""
         self._changed.set()
         code, notice.output = await loop.in_thread(process.wait)
         self._role.log.write(f"{notice.title} has ended; it printed {notice.output!r}")

@@ -68,8 +68,10 @@ class Pilot(Ghost):
         idle_s: float,
     ) -> None:
         self.why_ended = "it was cancelled or told to stop"
-        self._address_file, self._session = os.path.join(directory, "address"), session
-        self._stop_at, self._idle_s = stop_at, idle_s
+        self._address_file = os.path.join(directory, "address")
+        self._session = session
+        self._stop_at = stop_at
+        self._idle_s = idle_s
         self._busy_at = self._attached_at = clock()
         self._held_until = 0.0
         # Only the time limit counts against a task; a cancellation does not.
@@ -107,7 +109,9 @@ class Pilot(Ghost):
         self.loop.timers[self._lower_lease] = clock() + step_s
 
     def _watch(self) -> None:
-        core, now, alone_s = self.core, clock(), max(self._idle_s, ALONE_S_MIN)
+        core = self.core
+        now = clock()
+        alone_s = max(self._idle_s, ALONE_S_MIN)
         if core.clairvoyant:
             self._attached_at = now
         is_busy = core.executor.mine or core.untold or self.files.server.downloads
@@ -175,7 +179,8 @@ class Pilot(Ghost):
             spawn(self._fetch_for_all(effect.digest, effect.size, effect.source))
 
     async def _fetch_for_all(self, digest: str, size: int, source: str) -> None:
-        shared, in_thread = self._shared, self.loop.in_thread
+        shared = self._shared
+        in_thread = self.loop.in_thread
         try:
             with await in_thread(shared.lock, digest):
                 if await in_thread(shared.load, digest, size):

@@ -28,7 +28,8 @@ class ResultLocator:
 
     def is_behind(self, key: str) -> bool:
         """Return whether a running task is to receive results that are unknown here."""
-        heir, chains = self._core.queue.records.get(key), self._core.chains
+        heir = self._core.queue.records.get(key)
+        chains = self._core.chains
         return bool(heir and any(chains.is_behind(heir, run) for run in heir.living()))
 
     def locate(self, key: str) -> Sequence[ResultLocation]:

@@ -28,7 +28,9 @@ class Startup:
         self, config: Settings, loop: Loop, tell: Callable[[str], None]
     ) -> None:
         self.is_waiting = False  # for LEORONIC_ADDRESS
-        self._config, self._loop, self._tell = config, loop, tell
+        self._config = config
+        self._loop = loop
+        self._tell = tell
         self._on_address: Callable[[], object] = bool
         for notice in setting_slips.notices(os.environ, config.user_home):
             tell(notice)

@@ -64,7 +64,8 @@ class Updating:
 
     async def _stop_when_free(self) -> None:
         owner = self._owner
-        clients, boxes = owner.control.clients, owner.core.replicas.boxes
+        clients = owner.control.clients
+        boxes = owner.core.replicas.boxes
         if owner.control.is_ghosts:
             await owner.streams.ask("", Service.RELEASE_CALLS, GHOST_S)
             await self._wait_while(lambda: bool(clients), GHOST_S)

@@ -40,7 +40,8 @@ class DeliveryHold:
     """A job that is still being added, by its name."""
 
     def __init__(self, home: str, job: str) -> None:
-        self.home, self.job = Home(home), job
+        self.home = Home(home)
+        self.job = job
 
 
 class DueResults:
@@ -57,8 +58,10 @@ class DueResults:
         local_node: Callable[[str], str | None],
         owner: Owner,
     ) -> None:
-        self._queue, self._chains = queue, chains
-        self._local_node, self._owner = local_node, owner
+        self._queue = queue
+        self._chains = chains
+        self._local_node = local_node
+        self._owner = owner
         self.away: dict[str, Home] = {}  # all such tasks, even if delivery has failed
         self._due: dict[Home, dict[str, Parents]] = {}  # those still to be delivered
         self._held: dict[DeliveryHold, dict[str, Parents]] = {}  # those that must wait
@@ -69,7 +72,8 @@ class DueResults:
 
     def on_change(self, record: Record, is_gone: bool) -> None:
         """Follow one change of the queue."""
-        key, home = record.key, record.home
+        key = record.key
+        home = record.home
         if not home:
             return
         if record.is_raced:
@@ -136,14 +140,16 @@ class DueResults:
             if self._owner.is_due(at):
                 del self._retry_at[home]
                 self._changed[home] = None
-        homes, self._changed = self._changed, {}
+        homes = self._changed
+        self._changed = {}
         for home in homes:
             node = self._local_node(home.node)
             if node is not None and home in self._due and home not in self._retry_at:
                 self._bring(home, node)
 
     def _record_winners(self) -> None:
-        keys, self._won = self._won, []
+        keys = self._won
+        self._won = []
         for record in filter(None, map(self._queue.records.get, keys)):
             winner = record.telling_run() if record.state is State.DONE else None
             if winner and winner > record.winner and self._local_node(record.home.node):

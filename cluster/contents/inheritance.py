@@ -59,7 +59,8 @@ class Ancestry:
         self.tasks: dict[str, InheritedResult | None] = {}
         self.watched: dict[str, str] = {}  # labels, and roots with their good run
         if first is not None:
-            self.tasks, self.watched = first.tasks.copy(), first.watched.copy()
+            self.tasks = first.tasks.copy()
+            self.watched = first.watched.copy()
 
     def is_outdated_by(self, record: Record, comes_or_goes: bool) -> bool:
         """Return whether a change of a record may change the answer."""
@@ -234,7 +235,8 @@ def _successful_run(record: Record) -> str:
 
 
 def _result_of(record: Record) -> InheritedResult | None:
-    run_key, left = _successful_run(record), record.left()
+    run_key = _successful_run(record)
+    left = record.left()
     if not run_key or not left.digest:
         return None
     run = record.runs[run_key]

@@ -24,7 +24,9 @@ class LocalContents:
         self.files: set[str] = set()  # the digests of all contents, small or large
         # Each is called with a digest and a number of bytes that were sent.
         self.sent_listeners: list[Callable[[str, int], None]] = []
-        self._writer, self._inventory, self._owner = writer, inventory, owner
+        self._writer = writer
+        self._inventory = inventory
+        self._owner = owner
         self._reports = 0
         self._bases: dict[str, str] = {}  # that the leader chose, while a content comes
 
@@ -76,7 +78,8 @@ class LocalContents:
 
     def obey(self, order: Order) -> None:
         """Start or cancel a transfer. A report always follows, as the receipt."""
-        digest, holding = order.digest, self._holding(order.digest)
+        digest = order.digest
+        holding = self._holding(order.digest)
         is_coming = holding.presence is Presence.COMING
         if digest in self.files:
             self._report(digest, Presence.HERE, holding.source, holding.estimates)

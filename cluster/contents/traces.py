@@ -59,10 +59,12 @@ class Traces:
 
     def on_change(self, record: Record, old: State | None, new: State | None) -> None:
         """Follow one change of the queue."""
-        submitter, label = record.needs.submitter, record.label
+        submitter = record.needs.submitter
+        label = record.label
         if submitter is None:
             return
-        before, step = self._needed(label), (new in UNFINISHED) - (old in UNFINISHED)
+        before = self._needed(label)
+        step = (new in UNFINISHED) - (old in UNFINISHED)
         for counter, key in (self._unfinished, label), (self._callers, submitter.node):
             counter[key] += step
             if not counter[key]:
@@ -83,7 +85,8 @@ class Traces:
 
     def _learn(self, record: Record, caller: str) -> None:
         for run in record.runs.values():
-            detail, known = run.detail, self._traces.get(record.label)
+            detail = run.detail
+            known = self._traces.get(record.label)
             if "untraced" in detail and "trace" in detail:
                 self.outgrown.add(record.label)
             if run.inc and ("traced" in detail or "covered" in detail):

@@ -69,8 +69,11 @@ class Unconfirmed:
 
     def __init__(self, replicas: Replication, owner: Owner, in_memory: bool) -> None:
         self.digests: set[str] = set()
-        self._replicas, self._owner, self._in_memory = replicas, owner, in_memory
-        self._ask_at, self._ask_pause = 0.0, ASK_FIRST_S
+        self._replicas = replicas
+        self._owner = owner
+        self._in_memory = in_memory
+        self._ask_at = 0.0
+        self._ask_pause = ASK_FIRST_S
 
     def add(self, digests: set[str]) -> None:
         """Note the inputs of an add, whose own mark usually confirms them."""
@@ -80,7 +83,9 @@ class Unconfirmed:
 
     def ask(self) -> None:
         """Ask the comrades about them, if that is due."""
-        owner, replicas, in_memory = self._owner, self._replicas, self._in_memory
+        owner = self._owner
+        replicas = self._replicas
+        in_memory = self._in_memory
         if self.digests and replicas.keepers(in_memory) and owner.is_due(self._ask_at):
             self._ask_at, asked = NEVER, set(self.digests)
             on_asked = partial(self._on_asked, asked)
@@ -107,8 +112,12 @@ class Acknowledger:
         inventory: Inventory,
         owner: Owner,
     ) -> None:
-        self._queue, self._replicas, self._members = queue, replicas, members
-        self._inputs, self._inventory, self._owner = inputs, inventory, owner
+        self._queue = queue
+        self._replicas = replicas
+        self._members = members
+        self._inputs = inputs
+        self._inventory = inventory
+        self._owner = owner
         self._waiting: dict[
             AddProgress, Acked
         ] = {}  # with the answer that each will get

@@ -39,8 +39,11 @@ class Adder:
         self, queue: Queue, disk: Persistence, writer: str, name: str, owner: Owner
     ) -> None:
         self.count = 0  # of the keys that this process has made (D8)
-        self._queue, self._disk, self._owner = queue, disk, owner
-        self._writer, self._name = writer, name
+        self._queue = queue
+        self._disk = disk
+        self._owner = owner
+        self._writer = writer
+        self._name = name
         self._lists: list[Iterator[bool]] = []
         self._reserved: dict[str, str] = {}  # own ids in those lists -> their keys
         self._growing: list[str] = []  # see `hold`
@@ -60,7 +63,8 @@ class Adder:
 
     def reserve(self, count: int) -> list[str]:
         """Return unused keys, for tasks that are about to be added."""
-        first, self.count = self.count + 1, self.count + count
+        first = self.count + 1
+        self.count = self.count + count
         return ["%d-%s" % (first + n, self._writer) for n in range(count)]
 
     def hold(self, job: str) -> None:
@@ -99,7 +103,8 @@ class Adder:
         """Yield True after each slice, and False while waiting for the disk."""
         keys: list[str] = []
         new: dict[str, Record] = {}
-        job_key, size = "%d-%s" % (self.count + 1, self._writer), 0
+        job_key = "%d-%s" % (self.count + 1, self._writer)
+        size = 0
         tasks.reverse()
         try:
             while tasks:

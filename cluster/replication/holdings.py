@@ -24,15 +24,18 @@ class HoldingReports:
     def __init__(
         self, writer: str, inventory: Inventory, replicas: Replication, owner: Owner
     ) -> None:
-        self._writer, self._inventory = writer, inventory
-        self._replicas, self._owner = replicas, owner
+        self._writer = writer
+        self._inventory = inventory
+        self._replicas = replicas
+        self._owner = owner
         self._unsent: dict[str, dict[str, dict[str, None]]] = {}  # peer, writer, digest
         self._behind: dict[tuple[str, str], None] = {}  # peers and writers with some
         inventory.listeners.append(self._on_holding)
 
     def route(self, peer: str, writers: Iterable[str]) -> None:
         """Set the processes whose holdings a peer hears from this node."""
-        former, routed = self._unsent.get(peer, {}), {}
+        former = self._unsent.get(peer, {})
+        routed = {}
         for writer in writers:
             if writer in former:
                 routed[writer] = former[writer]

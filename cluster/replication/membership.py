@@ -62,7 +62,8 @@ class Membership:
 
     def __init__(self, facts: Facts, owner: Owner) -> None:
         self.facts = facts  # this node's
-        self.node_id, self.writer = facts["id"], facts["writer"]
+        self.node_id = facts["id"]
+        self.writer = facts["writer"]
         self.links: dict[str, PeerLink] = {}  # by node id
         self.members: dict[str, Facts] = {}  # the other comrades and the ghosts, by id
         self.component: set[str] = {self.node_id}
@@ -89,13 +90,15 @@ class Membership:
             self._tell_dead()
         link = self.links[peer] = PeerLink(writer, self._owner.now + PROMISE_S)
         link.news = dict.fromkeys([self.node_id, *sorted(self.members)])
-        self._beat_at, self.has_gap = 0.0, True
+        self._beat_at = 0.0
+        self.has_gap = True
         self.tell(joins=self.facts["joins"] + 1)
         self.refresh()
 
     def on_lost(self, peer: str, why: str) -> None:
         """Remove a link; Core.on_lost lists the reasons."""
-        link, now = self.links.pop(peer), self._owner.now
+        link = self.links.pop(peer)
+        now = self._owner.now
         if why == "stopping":
             self.note_dead(link.writer, has_said=True)
         elif why == "eof":
@@ -161,8 +164,10 @@ class Membership:
     def on_member(self, source: str, fields: Fields) -> None:
         """Receive a node's facts from a peer, and pass them on if they are new."""
         facts = parse_facts(fields)
-        node_id, writer = facts["id"], facts["writer"]
-        known, link = self.members.get(node_id), self.links.get(node_id)
+        node_id = facts["id"]
+        writer = facts["writer"]
+        known = self.members.get(node_id)
+        link = self.links.get(node_id)
         if node_id == self.node_id or not self._is_news(link, known, facts):
             return
         if known is not None and known["writer"] != writer:
@@ -222,7 +227,8 @@ class Membership:
         """Send the queued facts on each link that has no live run to send first."""
         for peer, link in sorted(self.links.items()):
             if link.news and may_send(peer):
-                news, link.news = link.news, {}
+                news = link.news
+                link.news = {}
                 # Our own go last, so that the deaths they report are not undone.
                 for node_id in sorted(news, key=lambda i: (i == self.node_id, i)):
                     facts = self.facts_of(node_id)
@@ -247,7 +253,8 @@ class Membership:
     def refresh(self) -> None:
         """Work out whom we hear, who is in the component, and whom we follow."""
         self.tell(links=sorted(self.links))
-        before, self.component = self.component, set(self.ways())
+        before = self.component
+        self.component = set(self.ways())
         has_shrunk = not before <= self.component
         if before != self.component:
             self.version += 1
@@ -263,7 +270,9 @@ class Membership:
         self.refresh_at = self._owner.now + MISSING_S
 
     def _note_present(self, has_shrunk: bool) -> None:
-        former, known, now = self.present, self.members, self._owner.now
+        former = self.present
+        known = self.members
+        now = self._owner.now
         comrades = {writer: facts["id"] for writer, facts in self.comrades().items()}
         ghosts = {i: i for i, facts in known.items() if facts["at"] in comrades}
         self.present = {**comrades, **ghosts}
@@ -295,7 +304,8 @@ class Membership:
 
     def ways(self) -> dict[str, str]:
         """Return each comrade that links lead to, and the first peer on the way."""
-        first_hops, frontier = {self.node_id: ""}, [self.node_id]
+        first_hops = {self.node_id: ""}
+        frontier = [self.node_id]
         for node_id in frontier:
             for neighbour in self.facts_of(node_id).get("links", ()):
                 if neighbour not in first_hops:

@@ -54,7 +54,8 @@ class Persistence:
         self.dirty: dict[str, None] = {}  # tasks whose rows are out of date
         self.error = ""  # of the last write
         self.is_stuck = False
-        self._queue, self._owner = queue, owner
+        self._queue = queue
+        self._owner = owner
         self._writes = self._failures = 0
         self._under_way: dict[int, Write] = {}  # by number, oldest first
         self._purged = 0  # the changes of Queue.purged that the disk has
@@ -78,7 +79,9 @@ class Persistence:
         self._writes += 1
         self._under_way[self._writes] = Write(self._owner.now, rows, then, self._purged)
         # A purge must be on disk no later than the removal of its rows.
-        purged, meta, self._entries = self._queue.purged, self._entries, {}
+        purged = self._queue.purged
+        meta = self._entries
+        self._entries = {}
         if self._purged < purged.changes:
             for _, writer in purged.since(self._purged):
                 meta[PURGED + writer] = canonical(purged.intervals[writer])

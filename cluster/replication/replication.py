@@ -76,7 +76,10 @@ class PendingAck:
         deadline: float,
         in_memory: bool,
     ) -> None:
-        self.keys, self.mark, self.then, self.deadline = keys, mark, then, deadline
+        self.keys = keys
+        self.mark = mark
+        self.then = then
+        self.deadline = deadline
         self.in_memory = in_memory  # whether a copy in a comrade's memory is enough
         self.error: str | None = None  # this disk's answer; None: not yet
         self.answers: dict[str, bool] = {}  # peer -> whether it has them on disk
@@ -92,7 +95,9 @@ class Replication:
     def __init__(
         self, queue: Queue, disk: Persistence, files: set[str], owner: Owner
     ) -> None:
-        self._queue, self._disk, self._owner = queue, disk, owner
+        self._queue = queue
+        self._disk = disk
+        self._owner = owner
         self._files = files  # the digests in this node's store
         # A comrade replaces these four with what its membership knows.
         self.hears: Callable[[str, str], bool] = lambda peer, source: False
@@ -221,7 +226,8 @@ class Replication:
         """Send and write whatever is due."""
         for _, box in sorted(self.boxes.items()):
             if box.differing:
-                leaves, box.differing = box.differing, set()
+                leaves = box.differing
+                box.differing = set()
                 for key in self._queue.records:  # 0.05 s for 100,000
                     if leaf_of(key) in leaves:
                         self._put(box, key, is_old=True)
@@ -286,7 +292,8 @@ class Replication:
         """Send the next tasks; return whether any left the outbox."""
         texts: dict[str, str] = {}
         outputs: list[str] = []
-        size, count_before = 0, len(entries)
+        size = 0
+        count_before = len(entries)
         for key in list(islice(entries, FRAME_RECORDS)):
             if isinstance(key, Mark) or size >= FRAME_BYTES:
                 break
@@ -312,7 +319,8 @@ class Replication:
         FRAMES[kind](self, self.boxes[peer], fields)
 
     def _on_records(self, box: Outbox, fields: Fields) -> None:
-        number, texts = frames.parse_number(fields), frames.parse_records(fields)
+        number = frames.parse_number(fields)
+        texts = frames.parse_records(fields)
         self.source = box.peer
         try:
             merged = self._queue.merge(texts)
@@ -343,9 +351,11 @@ class Replication:
         box.files.update(part.files)
         if not part.n:
             return
-        mark, box.files = Mark(part.n, tuple(box.files)), set()
+        mark = Mark(part.n, tuple(box.files))
+        box.files = set()
         if box.ghost:  # Its ends are stored as safely as an add (D10).
-            came, box.came = box.came, {}
+            came = box.came
+            box.came = {}
             self.keep(came, partial(self._answer, box, mark.n))
         else:
             box.asked.append(mark)
@@ -374,7 +384,8 @@ class Replication:
         """Compare copies if the peer's root hash keeps differing."""
         root = frames.parse_heartbeat(fields)
         if root == "%x" % self._queue.root:
-            box.differs, box.was_equal = 0, True
+            box.differs = 0
+            box.was_equal = True
         elif root:  # While tasks run, some change is nearly always on its way.
             box.differs += 1 if box.root in ("", root) else MOVING
         box.root = root or box.root
@@ -384,7 +395,8 @@ class Replication:
 
     def _on_tree(self, box: Outbox, fields: Fields) -> None:
         """Answer with the leaves of each branch that differs."""
-        ours, theirs = self._queue.hashes, frames.parse_tree(fields)[:FAN]
+        ours = self._queue.hashes
+        theirs = frames.parse_tree(fields)[:FAN]
         differing = [i for i, text in enumerate(theirs) if text != ours.branch_hash(i)]
         for start in range(0, len(differing), FRAME_BRANCHES):
             branches = differing[start : start + FRAME_BRANCHES]
@@ -446,7 +458,8 @@ class Replication:
     def _settle(self) -> None:
         """Answer each request that is confirmed, or will not be."""
         for keeping in list(self.keeping):
-            mark, error = keeping.mark, keeping.error
+            mark = keeping.mark
+            error = keeping.error
             keepers = self.keepers(keeping.in_memory)
             for box in keepers:
                 if box.holds(mark):  # Not asked yet: wait while its outbox moves.

@@ -73,7 +73,9 @@ class Backlog:
     """One comrade's index of the tasks that wait."""
 
     def __init__(self, queue: Queue, search: Matcher, inventory: Inventory) -> None:
-        self.queue, self.search, self.inventory = queue, search, inventory
+        self.queue = queue
+        self.search = search
+        self.inventory = inventory
         self.chains = Chains(queue)
         self.inputs = InputDemand(self.chains)
         self.traces = Traces()
@@ -191,7 +193,8 @@ class Backlog:
         """Learn which comrades are on this side of a partition, and which are not."""
         if apart != self._apart or (apart and here != self._here):
             self._unplaced.extend(task for task in self.unfinished if task.line)
-        self._here, self._apart = here, apart
+        self._here = here
+        self._apart = apart
 
     def is_foreign(self, key: str) -> bool:
         """Return whether a task is in the share of another side of a partition.
@@ -239,7 +242,8 @@ class Backlog:
 
     def held_s(self, record: Record) -> float | None:
         """Return how long --at still holds a task back; None if it does not."""
-        start, countdowns = record.needs.start, self.countdowns
+        start = record.needs.start
+        countdowns = self.countdowns
         return None if start is None or countdowns is None else countdowns.left_s(start)
 
     @property
@@ -312,7 +316,8 @@ class Backlog:
 
     def _note(self, condition: Condition, record: Record, may_be_new: bool) -> None:
         """Add a task to a search or remove it, as its newest try requires."""
-        search, root = self.searches[condition], record.root
+        search = self.searches[condition]
+        root = record.root
         if root not in search.roots:
             try:
                 if not (may_be_new and self._matches(condition, record)):

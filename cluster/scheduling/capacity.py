@@ -94,7 +94,8 @@ class Worker:
     """A comrade or a ghost that is present."""
 
     def __init__(self, writer: str, runs: Runs, facts: Facts, name: str) -> None:
-        self.writer, self.runs = writer, runs
+        self.writer = writer
+        self.runs = runs
         self.reserved: Callable[[Record], int] = lambda record: record.needs.memory
         self.machine = [self]  # all workers that offer the same machine
         self.fresh: set[str] = set()  # runs that `free_memory` does not reflect yet
@@ -136,7 +137,9 @@ class Worker:
 
     def free(self, counts_copies: bool = False) -> Room:
         """Return what the runs on its machine leave free."""
-        cores, memory, disk = self.cores, self.memory, self.free_disk
+        cores = self.cores
+        memory = self.memory
+        disk = self.free_disk
         for worker in self.machine:
             runs = (
                 {**worker.runs, **worker.runs.copies} if counts_copies else worker.runs

@@ -90,8 +90,10 @@ class CopyOrders:
     def __init__(
         self, scheduler: Scheduler, dispatch: Callable[[Order], None], owner: Owner
     ) -> None:
-        self._scheduler, self._inventory = scheduler, scheduler.inventory
-        self._dispatch, self._owner = dispatch, owner
+        self._scheduler = scheduler
+        self._inventory = scheduler.inventory
+        self._dispatch = dispatch
+        self._owner = owner
         self.under_way: dict[str, dict[str, Transfer]] = {}  # by digest, then target
         self._receipts: dict[tuple[str, str], float] = {}  # digest, target -> deadline
         self._sending: dict[str, list[Transfer]] = {}  # by the writer of each uplink
@@ -130,7 +132,8 @@ class CopyOrders:
             if not self.under_way[digest][writer].is_cancelled:
                 self._receipts.pop((digest, writer), None)
             return
-        transfer, now = self._remove(digest, writer), self._owner.now
+        transfer = self._remove(digest, writer)
+        now = self._owner.now
         is_spare = transfer.urgency is not Urgency.FEED
         if holding.presence is Presence.HERE:
             self._backoffs.get(digest, {}).pop(writer, None)
@@ -266,7 +269,8 @@ class CopyOrders:
     def _best_sources(self, file: File, target: Worker) -> list[Worker]:
         """Return the equally good sources for a copy, the least busy first."""
         digest = file.digest
-        copies, workers = self._inventory.copies(digest), self._scheduler.workers
+        copies = self._inventory.copies(digest)
+        workers = self._scheduler.workers
         holders = {w for w in self._inventory.holders(digest) if w in workers}
         origins = {writer for writer in holders if not copies[writer].source}
         failed = self._backoffs.get(digest, {}).get(target.writer, NO_BACKOFF).source

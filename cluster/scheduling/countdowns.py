@@ -35,7 +35,9 @@ class Countdown:
     """One start time that has not been forgotten."""
 
     def __init__(self, start: StartTime, due: float, is_exact: bool) -> None:
-        self.start, self.due, self.is_exact = start, due, is_exact
+        self.start = start
+        self.due = due
+        self.is_exact = is_exact
         self.waiting: set[str] = set()  # the keys of its tasks
 
 
@@ -45,7 +47,9 @@ class Countdowns:
     def __init__(
         self, writer: str, release: Callable[[Iterable[str]], None], owner: Owner
     ) -> None:
-        self._writer, self._release, self._owner = writer, release, owner
+        self._writer = writer
+        self._release = release
+        self._owner = owner
         self._counts: dict[str, Countdown] = {}  # of waiting tasks, by StartTime.name
         self._reached: set[str] = set()
         self._tasks: Counter[str] = Counter()  # how many in the queue have each
@@ -53,7 +57,9 @@ class Countdowns:
         # By writer: its report, and when that arrived.
         self._heard: dict[str, tuple[Mapping[str, StartCount], float]] = {}
         self._has_news = False
-        self._next_due, self._report_at, self._save_at = NEVER, 0.0, NEVER
+        self._next_due = NEVER
+        self._report_at = 0.0
+        self._save_at = NEVER
 
     def left_s(self, start: StartTime) -> float | None:
         """Return how far away a start time is; None if it has come."""
@@ -81,7 +87,8 @@ class Countdowns:
             self._reached.discard(name)
 
     def _begin(self, start: StartTime) -> Countdown:
-        now, is_own = self._owner.now, start.writer == self._writer
+        now = self._owner.now
+        is_own = start.writer == self._writer
         count = self._counts[start.name] = Countdown(start, NEVER, is_own)
         self._shorten(start.name, start.due if is_own else now + start.delay_s)
         for report, heard_at in self._heard.values():
@@ -95,7 +102,8 @@ class Countdowns:
         count = self._counts.get(name)
         if count is not None:
             self._has_news |= due < count.due - NEWS_S or is_exact > count.is_exact
-            count.due, count.is_exact = min(count.due, due), count.is_exact or is_exact
+            count.due = min(count.due, due)
+            count.is_exact = count.is_exact or is_exact
             self._next_due = min(self._next_due, due)
             self._owner.turn_by(self._owner.now)
 
@@ -109,7 +117,8 @@ class Countdowns:
 
     def resume(self, stored: str, node_id: str, wall: float) -> None:
         """Continue the counts of the tasks that were loaded from the disk."""
-        now, left = self._owner.now, json.loads(stored or "{}")
+        now = self._owner.now
+        left = json.loads(stored or "{}")
         for name, count in self._counts.items():
             count.due = NEVER  # It was loaded before the time was known.
             self._shorten(name, now + left.get(name, count.start.delay_s))
@@ -120,7 +129,8 @@ class Countdowns:
         """Take the facts of all nodes that are present."""
         former, self._heard, now = self._heard, {}, self._owner.now
         for facts in others:
-            report, known = facts["countdowns"], former.get(facts["writer"])
+            report = facts["countdowns"]
+            known = former.get(facts["writer"])
             self._has_news |= known is None  # A newcomer needs a fresh report.
             if known is None or known[0] != report:
                 known = report, now

@@ -83,7 +83,8 @@ def _is_selected(pairing: Pairing) -> bool:
 
 
 def _awaited_files(pairing: Pairing) -> list[str]:
-    awaits, files = pairing.worker.awaits, pairing.needs.files
+    awaits = pairing.worker.awaits
+    files = pairing.needs.files
     return ["waits for " + file.shown for file in files if file.digest in awaits]
 
 
@@ -114,10 +115,8 @@ def unmet(pairing: Pairing) -> list[str]:
 
 
 def _is_looking_up(pairing: Pairing) -> bool:
-    meets, home = (
-        pairing.worker.meets,
-        pairing.remote_submitter and pairing.remote_submitter.home,
-    )
+    meets = pairing.worker.meets
+    home = pairing.remote_submitter and pairing.remote_submitter.home
     if home and pairing.uses_other_programs and home not in meets:
         return True
     return any(text not in meets for text in requirements_for(pairing))
@@ -186,7 +185,8 @@ def disk_needed(pairing: Pairing) -> int:
     """Return the room for a task, and for its files in place that are yet to come."""
     if not pairing.needs.data.is_large or pairing.is_at_home:
         return pairing.disk
-    copies, writer = pairing.context.inventory.copies, pairing.worker.writer
+    copies = pairing.context.inventory.copies
+    writer = pairing.worker.writer
     absent = (f for f in pairing.whole_inputs if writer not in copies(f.digest))
     return pairing.disk + sum([f.size for f in absent if is_in_place(f.digest)])
 
@@ -198,25 +198,29 @@ def _lacks_unlisted(pairing: Pairing) -> bool:
 
 
 def _absent_inputs(pairing: Pairing) -> str:
-    incoming, writer = pairing.context.inventory.incoming, pairing.worker.writer
+    incoming = pairing.context.inventory.incoming
+    writer = pairing.worker.writer
     if any((writer, file.digest) in incoming for file in pairing.whole_inputs):
         return "its input files are on their way there"
     return "its input files are not there yet"
 
 
 def _held(pairing: Pairing) -> str:
-    left_s, start = pairing.context.held_s(pairing.record), pairing.needs.start
+    left_s = pairing.context.held_s(pairing.record)
+    start = pairing.needs.start
     assert left_s is not None and start is not None
     return f"it starts in {format_duration(ceil(left_s))} (--at {start.text})"
 
 
 def _at_limit(pairing: Pairing) -> str:
-    running, most = pairing.context.lines.running(pairing.record), pairing.needs.at_most
+    running = pairing.context.lines.running(pairing.record)
+    most = pairing.needs.at_most
     return f"--at-most {most}: its job has {running} running"
 
 
 def _lacking_units(pairing: Pairing) -> list[str]:
-    has, lacking = pairing.worker.resources, pairing.worker.lacking(pairing.needs)
+    has = pairing.worker.resources
+    lacking = pairing.worker.lacking(pairing.needs)
     return [f"{name}: needs {n}, {has.get(name, 0)} there" for name, n in lacking]
 
 
@@ -230,10 +234,8 @@ def _busy_units(pairing: Pairing) -> list[str]:
 
 
 def _kept_units(pairing: Pairing) -> list[str]:
-    heir, needs = (
-        pairing.context.heir_of_units(pairing.worker, pairing.now),
-        pairing.needs,
-    )
+    heir = pairing.context.heir_of_units(pairing.worker, pairing.now)
+    needs = pairing.needs
     if heir is None or needs.priority > heir.needs.priority:
         return []
     # A task for which the whole worker is kept must start first, or both would wait.
@@ -244,7 +246,9 @@ def _kept_units(pairing: Pairing) -> list[str]:
 
 
 def _suits_a_larger_node(pairing: Pairing) -> bool:
-    context, record, memory = pairing.context, pairing.record, pairing.worker.memory
+    context = pairing.context
+    record = pairing.record
+    memory = pairing.worker.memory
     if context.peaks.learned(record) <= memory:
         return False
     return memory < ALIKE * context.most_memory_for(record)
@@ -252,27 +256,33 @@ def _suits_a_larger_node(pairing: Pairing) -> bool:
 
 def _lacks_learned_memory(pairing: Pairing) -> bool:
     """An idle machine takes the task in any case, since the size is only a guess."""
-    learned, worker = pairing.context.peaks.learned(pairing.record), pairing.worker
+    learned = pairing.context.peaks.learned(pairing.record)
+    worker = pairing.worker
     if not learned or not any(each.runs for each in worker.machine):
         return False
     return learned > worker.free().memory
 
 
 def _short_of_learned(pairing: Pairing, available: int, where: str) -> str:
-    record, size = pairing.record, pairing.context.peaks.learned(pairing.record)
+    record = pairing.record
+    size = pairing.context.peaks.learned(pairing.record)
     what = "it may need" if record.has_run_out_of_memory() else "its job's peak is"
     return f"memory: {what} {format_size(size)}, {format_size(available)} {where}"
 
 
 def _short_of(what: str, needed: int, available: int, where: str) -> str:
     if what == "cores":
-        unit, scale = "", 1
+        unit = ""
+        scale = 1
     elif needed < 1 << 20:
-        unit, scale = "K", 1 << 10
+        unit = "K"
+        scale = 1 << 10
     elif needed < 1 << 30:
-        unit, scale = "M", 1 << 20
+        unit = "M"
+        scale = 1 << 20
     else:
-        unit, scale = "G", 1 << 30
+        unit = "G"
+        scale = 1 << 30
     sizes = ["%g%s" % (round(n / scale, 1), unit) for n in (needed, max(available, 0))]
     return "%s: needs %s, %s %s" % (what, *sizes, where)
 

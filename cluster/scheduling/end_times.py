@@ -116,7 +116,8 @@ class EndTimes:
 
     def learn(self, worker: Worker, record: Record, run: Run, now: float) -> None:
         """Time a success, and estimate the late run that it may have outrun."""
-        context, original = self._context, record.runs.get(run.original)
+        context = self._context
+        original = record.runs.get(run.original)
         context.speeds.learn(record, worker.name, run.detail, now)
         loser = original and context.workers.get(original.worker)
         if loser and run.original in self.runs:
@@ -136,7 +137,8 @@ class EndTimes:
         if caller is None or job not in self._histories:
             return None
         if now != self._forecasts_at:
-            self._forecasts, self._forecasts_at = {}, now
+            self._forecasts = {}
+            self._forecasts_at = now
         if job not in self._forecasts:
             history = self._histories[job]
             self._forecasts[job] = Forecast(self._context, history, record, caller, now)
@@ -153,7 +155,8 @@ class EndTimes:
         if forecast is None:
             return None
         pairing = Pairing(self._context, forecast.caller, record, now)
-        known, likeness = forecast.suits_caller, likeness_of(record)
+        known = forecast.suits_caller
+        likeness = likeness_of(record)
         if likeness not in known:
             has_run = any(key in forecast.history.runs for key in forecast.caller.runs)
             has_slot = has_run or idle_slots(pairing) > 0
@@ -188,7 +191,8 @@ class EndTimes:
 
     def _awaits_idle_workers(self, pairing: Pairing) -> bool:
         """Open-ended tasks on the caller's machine soon give way if they are idle."""
-        record, caller = pairing.record, self._context.caller_of(pairing.record)
+        record = pairing.record
+        caller = self._context.caller_of(pairing.record)
         if caller is None or caller is pairing.worker or not caller.is_full():
             return False
         tasks = (t for t in caller.runs.values() if t.label.name != record.label.name)
@@ -200,7 +204,8 @@ class EndTimes:
 
     def _awaits_answer(self, pairing: Pairing) -> bool:
         """An idle caller must not lose a pool's worker by being slower to report."""
-        record, caller = pairing.record, self._context.caller_of(pairing.record)
+        record = pairing.record
+        caller = self._context.caller_of(pairing.record)
         if caller is None or caller is pairing.worker:
             return False
         if set(record.needs.worker_conditions) - caller.holds - {HAS_PYTHON}:
@@ -220,8 +225,11 @@ class EndTimes:
         return now < by
 
     def _has_better_place(self, pairing: Pairing) -> bool:
-        context, record, now = self._context, pairing.record, pairing.now
-        caller, pace = context.caller_of(record), context.speeds.pace
+        context = self._context
+        record = pairing.record
+        now = pairing.now
+        caller = context.caller_of(record)
+        pace = context.speeds.pace
         if pairing.worker is caller:
             return False
         most = pace(pairing.worker.name, now) / FASTER
@@ -235,7 +243,8 @@ class EndTimes:
 
     def hold(self, pairing: Pairing) -> None:
         """Spare the next turns a comparison that has just kept a worker from a job."""
-        record, now = pairing.record, pairing.now
+        record = pairing.record
+        now = pairing.now
         forecast = self._with_caller(record, now) if record.label else None
         if forecast is not None and not move_costs.is_beside(
             pairing.worker, forecast.caller
@@ -257,10 +266,13 @@ class EndTimes:
     def _ends_last(
         self, pairing: Pairing, forecast: Forecast, is_hopeful: bool
     ) -> bool:
-        context, worker, record = self._context, pairing.worker, pairing.record
+        context = self._context
+        worker = pairing.worker
+        record = pairing.record
         is_cautious = forecast.pace(worker) > forecast.pace(forecast.caller)
         if forecast.needs_no_margin(pairing):
-            is_cautious, is_hopeful = False, True
+            is_cautious = False
+            is_hopeful = True
         is_hopeful &= not is_cautious
         end_s = forecast.move_s(pairing) + forecast.task_s(worker, is_hopeful) - TIE_S
         end_s += forecast.repaying_s(pairing)
@@ -307,7 +319,8 @@ class EndTimes:
         """Return whether a worker should get a job's programs before any task."""
         if not move_costs.lacks_programs(pairing):
             return False
-        forecast, worker = self.forecast(pairing.record, pairing.now), pairing.worker
+        forecast = self.forecast(pairing.record, pairing.now)
+        worker = pairing.worker
         if (
             forecast is None
             or forecast.is_warm(worker)
@@ -343,11 +356,14 @@ class EndTimes:
 
     def _is_too_slow(self, pairing: Pairing) -> bool:
         """Compare in multiples of a task's length, which need not be known."""
-        context, record, now = self._context, pairing.record, pairing.now
+        context = self._context
+        record = pairing.record
+        now = pairing.now
         pace = self._paces_for(record, now)
         if pace is None:
             return False
-        capacity, own = 0, pace(pairing.worker)
+        capacity = 0
+        own = pace(pairing.worker)
         for other in context.workers.values():
             ratio = own / pace(other)
             rival = Pairing(context, other, record, now) if ratio >= FASTER else None
@@ -368,7 +384,8 @@ class EndTimes:
 
     def _timely_runs(self, pairing: Pairing) -> int:
         """Count a worker's runs of a task's job that should end before long."""
-        job, runs = job_of(pairing.record), pairing.worker.runs.items()
+        job = job_of(pairing.record)
+        runs = pairing.worker.runs.items()
         keys = (key for key, task in runs if job_of(task) == job and key in self.runs)
         times = (self.time(pairing, key) for key in keys)
         return sum(each.left_s <= (2 * each.usual_s or OVERDUE_S) for each in times)
@@ -385,7 +402,8 @@ class EndTimes:
         if not history.is_long and age_s > 0 and now > history.judged_at + JUDGING_S:
             left_s = self._left_s(forecast, record, now)
             trust = min(age_s / SETTLING_S, 1.0)
-            history.is_long, history.judged_at = age_s + trust * left_s > LONG_S, now
+            history.is_long = age_s + trust * left_s > LONG_S
+            history.judged_at = now
         return history.is_long
 
     def _left_s(self, forecast: Forecast, record: Record, now: float) -> float:
@@ -432,7 +450,8 @@ class EndTimes:
 
 def _would_waste_a_copy(pairing: Pairing) -> bool:
     """A job gains nothing if its caller abandons one of its tasks for another."""
-    record, copies = pairing.record, pairing.worker.runs.copies.values()
+    record = pairing.record
+    copies = pairing.worker.runs.copies.values()
     is_own = bool(copies) and {task.label for task in copies} == {record.label or None}
     is_bound = record.runs or pairing.restrictions.avoided  # perhaps to this machine
     return is_own and not (is_bound or idle_slots(pairing, counts_copies=True))
@@ -448,10 +467,12 @@ def _note_end(history: JobHistory, live: LiveRun, run: Run, now: float) -> None:
 
 def idle_slots(pairing: Pairing, counts_copies: bool = False) -> int:
     """Count the tasks like this one that a worker could start now."""
-    worker, record = pairing.worker, pairing.record
+    worker = pairing.worker
+    record = pairing.record
     if worker.is_full() or not pairing.passes(ROOM):
         return 0
-    room, needs = worker.free(counts_copies), record.needs
+    room = worker.free(counts_copies)
+    needs = record.needs
     if counts_copies and worker.runs.copies:
         is_short = room.memory < worker.reserved(record) or room.disk < pairing.disk
         if is_short or any(

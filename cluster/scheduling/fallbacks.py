@@ -38,7 +38,8 @@ def _submitter_at_risk(pairing: Pairing) -> Submitter | None:
 
 def unseen_files(pairing: Pairing) -> str:
     """Say which files, or which server, a task would miss without notice."""
-    remote_submitter, worker = pairing.remote_submitter, pairing.worker
+    remote_submitter = pairing.remote_submitter
+    worker = pairing.worker
     if (
         remote_submitter
         and remote_submitter.server
@@ -55,7 +56,8 @@ def unseen_files(pairing: Pairing) -> str:
 
 
 def _unseen(pairing: Pairing, submitter: Submitter) -> str:
-    worker, choice = pairing.worker, pairing.choice
+    worker = pairing.worker
+    choice = pairing.choice
     if submitter.lacks_neighbours:
         return "your compiler with its headers"
     is_unlisted = submitter.is_unlisted and choice.way is Way.PLAIN
@@ -79,7 +81,8 @@ def other_programs(pairing: Pairing) -> str:
     if pairing.remote_submitter and pairing.remote_submitter.is_open_ended:
         is_cut_off = pairing.choice is CALLER_IS_AWAY
         return f"it works for a script on {pairing.record.adder}" if is_cut_off else ""
-    submitter, record = _submitter_at_risk(pairing), pairing.record
+    submitter = _submitter_at_risk(pairing)
+    record = pairing.record
     if submitter is None or pairing.context.caller_of(record) is not None:
         return ""
     if pairing.restrictions.is_released or asks_for_nodes_programs(
@@ -92,7 +95,8 @@ def other_programs(pairing: Pairing) -> str:
 
 
 def _would_change(pairing: Pairing, submitter: Submitter) -> bool:
-    worker, used = pairing.worker, pairing.context.programs.used_by(pairing.record)
+    worker = pairing.worker
+    used = pairing.context.programs.used_by(pairing.record)
     if not used.has_callers or (worker.site and worker.site == submitter.site):
         return False
     if worker.name in used.nodes:  # It has a share of the job with its own in any case.

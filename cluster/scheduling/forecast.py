@@ -41,7 +41,9 @@ class LiveRun:
     """When this comrade heard of a run's grant, and of its start."""
 
     def __init__(self, key: str, now: float) -> None:
-        self.key, self.granted_at, self.started_at = key, now, now + PREPARING_S
+        self.key = key
+        self.granted_at = now
+        self.started_at = now + PREPARING_S
         self.copy_at = now  # It gets no second copy before this.
 
     def time(self, worker: Worker, usual_s: float, now: float) -> RunTime:
@@ -63,7 +65,8 @@ class JobHistory:
         self.runs: dict[str, LiveRun] = {}  # by key
         self.warm_since: dict[str, float] = {}  # writer -> the end of its first run
         self.waits_s: dict[str, float] = {}  # writer -> what its next run will wait
-        self.is_long, self.judged_at = False, -NEVER
+        self.is_long = False
+        self.judged_at = -NEVER
         self.has_breach = False  # A sealed copy has tried to have an effect.
         self.early_tasks = EarlyTasks()
         self.replaced = 0  # calls of a series that came after another had ended
@@ -88,8 +91,10 @@ class Forecast:
         caller: Worker,
         now: float,
     ) -> None:
-        self._speeds, self._now = context.speeds, now
-        self.history, self.caller = history, caller
+        self._speeds = context.speeds
+        self._now = now
+        self.history = history
+        self.caller = caller
         self.suits_caller: dict[object, bool] = {}  # by `likeness_of`
         own = context.speeds.own(record)
         self._job = job = own or (history.earlier[-1] if history.earlier else None)
@@ -117,7 +122,8 @@ class Forecast:
     def pace(self, worker: Worker) -> float:
         """Return a worker's pace for this job; the caller's, if they hardly differ."""
         if worker.writer not in self._paces:
-            pace, callers = self._exact_pace(worker), self._paces[self.caller.writer]
+            pace = self._exact_pace(worker)
+            callers = self._paces[self.caller.writer]
             is_alike = 1 / FASTER < pace / callers < FASTER
             self._paces[worker.writer] = callers if is_alike else pace
         return self._paces[worker.writer]
@@ -156,7 +162,8 @@ class Forecast:
 
     def move_s(self, pairing: Pairing) -> float:
         """Return what it costs to get a task to a worker, and its results home."""
-        worker, history = pairing.worker, self.history
+        worker = pairing.worker
+        history = self.history
         if move_costs.is_beside(worker, self.caller):
             return 0.0
         size = (
@@ -173,7 +180,8 @@ class Forecast:
 
     def repaying_s(self, pairing: Pairing) -> float:
         """Return how long a worker takes to make up for its part of a first pack."""
-        context, worker = pairing.context, pairing.worker
+        context = pairing.context
+        worker = pairing.worker
         is_known = self.is_warm(worker) or self.has_run_line(worker)
         if is_known or not self.computes or context.traces.packs_of(pairing.record):
             return 0.0

@@ -34,7 +34,9 @@ class HaltedJobs:
 
     def on_change(self, record: Record, new: State | None) -> None:
         """Follow one change of the queue."""
-        label, mark, queue = record.label, record.needs.halt, self._queue
+        label = record.label
+        mark = record.needs.halt
+        queue = self._queue
         if new is None and label not in queue.labels:
             self._marks.pop(label, None)
         if not mark:

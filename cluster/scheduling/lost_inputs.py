@@ -35,7 +35,9 @@ class LostInputs:
 
     def review(self, now: float) -> None:
         """Fail or repeat the tasks for which that is due."""
-        scheduler, former, self.since = self._scheduler, self.since, {}
+        scheduler = self._scheduler
+        former = self.since
+        self.since = {}
         for digest, keys in list(scheduler.starved.items()):
             tasks = filter(None, map(scheduler.queue.records.live.get, keys))
             task = next((each for each in tasks if each.state is State.WAITING), None)
@@ -58,7 +60,8 @@ class LostInputs:
 
     def _remake(self, digest: str, maker: Record) -> None:
         """Run the task again that produced a content, if its own inputs still exist."""
-        scheduler, inputs = self._scheduler, filter(is_large, maker.needs.files)
+        scheduler = self._scheduler
+        inputs = filter(is_large, maker.needs.files)
         if all(scheduler.is_available(file.digest) for file in inputs):
             scheduler.queue.advance(maker.key, maker.telling_run() or "", Phase.UNDONE)
             scheduler.unstarve(digest)

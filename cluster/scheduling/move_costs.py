@@ -51,7 +51,8 @@ def is_alike(worker: Worker, submitter: Submitter) -> bool:
 
 def lacks_programs(pairing: Pairing) -> bool:
     """Return whether the caller's programs would have to travel."""
-    submitter, worker = pairing.remote_submitter, pairing.worker
+    submitter = pairing.remote_submitter
+    worker = pairing.worker
     if submitter is None or pairing.choice.way is not Way.FULL:
         return False
     return not is_alike(worker, submitter)
@@ -59,7 +60,8 @@ def lacks_programs(pairing: Pairing) -> bool:
 
 def absent_packs(pairing: Pairing) -> list[File]:
     """Return the large packs of a job's programs that a worker should be sent."""
-    context, writer = pairing.context, pairing.worker.writer
+    context = pairing.context
+    writer = pairing.worker.writer
     return [
         File("", digest, size, 0)
         for size, digest in context.traces.packs_of(pairing.record)
@@ -70,7 +72,8 @@ def absent_packs(pairing: Pairing) -> list[File]:
 
 def input_bytes(pairing: Pairing, files: Sequence[File]) -> int:
     """Return how much of some inputs has yet to travel to a worker."""
-    inventory, writer = pairing.context.inventory, pairing.worker.writer
+    inventory = pairing.context.inventory
+    writer = pairing.worker.writer
     absent = (file for file in files if not inventory.has(writer, file.digest))
     return sum([inventory.travel(file, writer).size for file in absent])
 

@@ -87,11 +87,12 @@ class Pairing:
     def __init__(
         self, context: RuleContext, worker: Worker, record: Record, now: float
     ):
-        self.context, self.worker, self.record, self.now = context, worker, record, now
-        self.needs, self.restrictions = (
-            record.needs,
-            context.verdicts.restrictions(record),
-        )
+        self.context = context
+        self.worker = worker
+        self.record = record
+        self.now = now
+        self.needs = record.needs
+        self.restrictions = context.verdicts.restrictions(record)
         # The task's submitter, unless this worker is the submitter's own node.
         self.remote_submitter = None if self.is_at_home else record.needs.submitter
         self.choice = NO_VIEWS
@@ -133,7 +134,9 @@ class Pairing:
         return [file for file in files if not self._is_read_in_parts(file)]
 
     def _is_read_in_parts(self, file: File) -> bool:
-        data, context, worker = self.needs.data, self.context, self.worker
+        data = self.needs.data
+        context = self.context
+        worker = self.worker
         if file.digest not in data.divisible:
             return False
         if data.is_large and not context.inputs.is_mostly_read.get(file.digest):

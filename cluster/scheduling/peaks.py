@@ -27,7 +27,8 @@ class Peaks:
 
     def learn(self, record: Record) -> bool:
         """Take in a task's runs; return whether its job has a new `size_class`."""
-        peak, known = _peak_of(record), self._by_label.get(record.label, 0)
+        peak = _peak_of(record)
+        known = self._by_label.get(record.label, 0)
         if not record.label or peak < max(known, NOTABLE_BYTES):
             return False
         self._by_label[record.label] = peak

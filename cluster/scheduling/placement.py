@@ -59,8 +59,10 @@ class Placement:
     def __init__(
         self, scheduler: Scheduler, dispatch: Callable[[Order], None], owner: Owner
     ) -> None:
-        self._scheduler, self._owner = scheduler, owner
-        self._inputs, self._inventory = scheduler.inputs, scheduler.inventory
+        self._scheduler = scheduler
+        self._owner = owner
+        self._inputs = scheduler.inputs
+        self._inventory = scheduler.inventory
         self.transfers = CopyOrders(scheduler, dispatch, owner)
         self._comrades: dict[str, Worker] = {}  # for which the to-do lists were made
         self._unsafe: deque[str] = deque()  # tasks that may lack a second copy
@@ -70,7 +72,8 @@ class Placement:
         self._yielding: dict[str, bool] = {}  # by job, during one round
         self._met: object = None  # the demand, if the last round left nothing to order
         self._versions: tuple[int, ...] = ()  # of what the last round was based on
-        self._not_before, self._again_at = 0.0, NEVER
+        self._not_before = 0.0
+        self._again_at = NEVER
         self._inputs.bulky_listeners.append(self._on_bulky)
         self._inventory.listeners.append(self._on_holding)
 
@@ -78,7 +81,9 @@ class Placement:
 
     def plan(self, members_version: int) -> None:
         """Order the copies that should start now. Only a leader calls this."""
-        scheduler, owner, transfers = self._scheduler, self._owner, self.transfers
+        scheduler = self._scheduler
+        owner = self._owner
+        transfers = self.transfers
         has_copies = (
             self._inputs.bulky or transfers.under_way or self._inventory.incoming
         )
@@ -97,7 +102,8 @@ class Placement:
         demand = self._demand()
         if demand == self._met and not owner.is_due(self._not_before + CALM_S):
             return
-        self._versions, self._again_at = versions, owner.now + PAUSE_S
+        self._versions = versions
+        self._again_at = owner.now + PAUSE_S
         transfers.review()
         self._follow_comrades()
         feeding = PrefetchRound(scheduler, transfers, owner.now)
@@ -132,7 +138,8 @@ class Placement:
     def reset(self) -> None:
         """Drop the to-do lists: there is nothing to place, or another node leads."""
         if self._comrades:
-            self._comrades, self._unspread = {}, {}
+            self._comrades = {}
+            self._unspread = {}
             self._lost.since.clear()
             self._unsafe.clear()
             self._kept.clear()
@@ -168,7 +175,9 @@ class Placement:
         live = self._scheduler.queue.records.live
         keys = [key for key in dict.fromkeys(batch) if key in self._inputs.bulky]
         keys.sort(key=lambda key: live[key].state is not State.WAITING)
-        kept, blocked, busy = [], [], 0
+        kept = []
+        blocked = []
+        busy = 0
         for key in keys:
             if self._yields(live[key]):
                 blocked.append(key)
@@ -186,7 +195,8 @@ class Placement:
 
     def _yields(self, record: Record) -> bool:
         """Return whether the spare copies of a task would only delay its job."""
-        scheduler, job = self._scheduler, record.label or record.key
+        scheduler = self._scheduler
+        job = record.label or record.key
         if job not in self._yielding:
             is_awaited = any(worker.is_securing for worker in self._comrades.values())
             is_due = is_awaited or self._needs_safety(record)
@@ -200,7 +210,9 @@ class Placement:
         A file that is read in parts travels whole only for a long job. That waits for
         the end of the first run, whose parts may add up to a copy.
         """
-        scheduler, data, now = self._scheduler, record.needs.data, self._owner.now
+        scheduler = self._scheduler
+        data = record.needs.data
+        now = self._owner.now
         if data.is_large:
             size = scheduler.room.of(record, now).uncopied_bytes
             if not scheduler.end_times.outlasts_sending(record, size, now):
@@ -225,7 +237,8 @@ class Placement:
         return outcome
 
     def _copy_among(self, comrades: set[str], key: str) -> CopyOutcome:
-        files, wanted = self._inputs.bulky[key], min(COPIES, len(comrades))
+        files = self._inputs.bulky[key]
+        wanted = min(COPIES, len(comrades))
         unsafe = [
             f
             for f in files
@@ -289,13 +302,15 @@ class Placement:
 
     def _spread(self, worker: Worker, key: str) -> CopyOutcome:
         """See to it that one comrade has each large input of a task."""
-        files, keepers = self._inputs.bulky[key], self.transfers.keepers
+        files = self._inputs.bulky[key]
+        keepers = self.transfers.keepers
         if self._inventory.has_all(worker.writer, files):
             return CopyOutcome.DONE
         missing = [file for file in files if worker.writer not in keepers(file.digest)]
         if not missing:
             return CopyOutcome.MOVING
-        record, room = self._scheduler.queue.records.live[key], self._scheduler.room
+        record = self._scheduler.queue.records.live[key]
+        room = self._scheduler.room
         if not room.allows_spreading(record, worker.writer, self._owner.now):
             return CopyOutcome.BLOCKED
         if worker.paused or not self._may_send(missing, worker, Urgency.SPREAD):

@@ -49,12 +49,14 @@ class Candidate:
     """A waiting task, and how much of its inputs need not travel to each worker."""
 
     def __init__(self, record: Record, scheduler: Scheduler, transfers: CopyOrders):
-        self.record, self.files = record, scheduler.inputs.bulky[record.key]
+        self.record = record
+        self.files = scheduler.inputs.bulky[record.key]
         self.held: dict[str, int] = {}  # by writer; `size` if it has or is getting all
         self.size = self.copies = 0
         inventory = scheduler.inventory
         for file in self.files:
-            keepers, whole = transfers.keepers(file.digest), inventory.travel(file).size
+            keepers = transfers.keepers(file.digest)
+            whole = inventory.travel(file).size
             self.size += whole
             self.copies += len(keepers) - 1
             for writer in sorted(keepers):
@@ -69,7 +71,9 @@ class PrefetchRound:
     """One assignment of the first waiting tasks to workers."""
 
     def __init__(self, scheduler: Scheduler, transfers: CopyOrders, now: float) -> None:
-        self._scheduler, self._transfers, self._now = scheduler, transfers, now
+        self._scheduler = scheduler
+        self._transfers = transfers
+        self._now = now
         self._workers = {w: one for w, one in scheduler.workers.items() if one.is_open}
         self._appetite: dict[str, int] = {}  # writer -> cores to fill in this pass
         self._is_for_now = True
@@ -83,7 +87,8 @@ class PrefetchRound:
         records = self._first_tasks()
         if len(self._scheduler.workers) < 2:
             return len(records)
-        count, workers = len(records), self._workers.items()
+        count = len(records)
+        workers = self._workers.items()
         self._appetite = {w: self._idle_cores(worker) for w, worker in workers}
         records = self._assign(records)
         self._is_for_now = False
@@ -94,7 +99,8 @@ class PrefetchRound:
 
     def _send_programs(self) -> None:
         """Order the packs of the next jobs for the workers that should join them."""
-        scheduler, transfers = self._scheduler, self._transfers
+        scheduler = self._scheduler
+        transfers = self._transfers
         for record in first_with_packs(scheduler):
             for worker in self._workers.values():
                 pairing = Pairing(scheduler, worker, record, self._now)
@@ -117,7 +123,8 @@ class PrefetchRound:
             return [], records
         cores = sum(worker.cores for worker in self._workers.values())
         left = dict.fromkeys(jobs, cores / len(jobs))
-        first, rest = [], []
+        first = []
+        rest = []
         for record in records:
             job = job_for_turns(record)
             if left.get(job, 0) > 0:
@@ -129,7 +136,8 @@ class PrefetchRound:
 
     def _first_tasks(self) -> list[Record]:
         """Return the first tasks with large inputs that some worker could run."""
-        scheduler, workers = self._scheduler, self._workers.values()
+        scheduler = self._scheduler
+        workers = self._workers.values()
         most = min((1 + AHEAD) * sum(w.cores for w in workers) + SPARE_TASKS, SCAN)
         records: list[Record] = []
         fitting: set[object] = set()
@@ -159,7 +167,8 @@ class PrefetchRound:
             return unclaimed
         tasks = [self._examine(record) for record in unclaimed]
         tasks.sort(key=lambda task: (-task.record.needs.priority, task.copies))
-        claimed, busy = set(), 0
+        claimed = set()
+        busy = 0
         for task in tasks:
             if not self._appetite or busy == BUSY_MAX:
                 break
@@ -234,7 +243,8 @@ class PrefetchRound:
 
     def _takers(self, task: Candidate) -> list[Worker]:
         """Return the workers that lack the least of a task, the hungriest first."""
-        speed_of, may_receive = self._scheduler.speed_of, self._transfers.may_receive
+        speed_of = self._scheduler.speed_of
+        may_receive = self._transfers.may_receive
         hungry = sorted(
             (self._workers[writer] for writer in self._appetite),
             key=lambda w: (

@@ -39,7 +39,9 @@ class Races:
     """The running tasks that may get a copy."""
 
     def __init__(self, context: Scheduler, transfers: CopyOrders, owner: Owner) -> None:
-        self._context, self._transfers, self._owner = context, transfers, owner
+        self._context = context
+        self._transfers = transfers
+        self._owner = owner
         self.running: dict[str, Record] = {}  # by key
         self._copiers: set[str] = set()  # their callers' lasting ids; '' for anyone
         self._review_at = 0.0
@@ -55,7 +57,8 @@ class Races:
 
     def decide(self, ballot: Ballot) -> Iterator[str]:
         """As a leader: grant copies, or order their inputs. Yield the tasks' keys."""
-        context, now = self._context, self._owner.now
+        context = self._context
+        now = self._owner.now
         workers = context.workers.values() if self.running else ()
         idle = [w for w in workers if not self._copiers.isdisjoint(("", w.lasting_id))]
         idle = [w for w in idle if w.is_open and w.free(counts_copies=True).cores > 0]
@@ -81,9 +84,11 @@ class Races:
 
     def _originals(self, idle: list[Worker]) -> Iterator[tuple[Pairing, RunTime]]:
         """Yield the runs that may get a copy, and schedule the next look at them."""
-        context, now = self._context, self._owner.now
+        context = self._context
+        now = self._owner.now
         for record in self.running.values():
-            run_key, caller = record.living()[0], context.caller_of(record)
+            run_key = record.living()[0]
+            caller = context.caller_of(record)
             worker = context.workers.get(record.runs[run_key].worker)
             if worker is None or not _may_be_copied(record, run_key):
                 continue
@@ -95,7 +100,9 @@ class Races:
                     yield there, context.end_times.time(there, run_key)
 
     def _would_copy(self, here: Pairing, there: Pairing, time: RunTime) -> bool:
-        context, worker, record = self._context, here.worker, here.record
+        context = self._context
+        worker = here.worker
+        record = here.record
         if not (self._is_spare(here) if record.needs.race else here.is_at_home):
             return False
         theirs, ours = (context.speed_of(p.worker, p.now) for p in (there, here))
@@ -121,7 +128,9 @@ class Races:
 
     def _is_spare(self, here: Pairing) -> bool:
         """An unsealed copy needs a new machine, for which no task waits."""
-        context, worker, runs = self._context, here.worker, here.record.runs.values()
+        context = self._context
+        worker = here.worker
+        runs = here.record.runs.values()
         tried = {r.worker for r in runs if "at" in r.detail or r.phase < Phase.LOST}
         if not context.is_settled or any(w.writer in tried for w in worker.machine):
             return False
@@ -129,11 +138,9 @@ class Races:
 
     def to_take_back(self) -> Iterator[tuple[Worker, str]]:
         """Yield the runs that mostly wait for files, if an idle core is sooner."""
-        context, workers, now = (
-            self._context,
-            self._context.workers.values(),
-            self._owner.now,
-        )
+        context = self._context
+        workers = self._context.workers.values()
+        now = self._owner.now
         runs = {key: w for w in workers for key in w.waits if key in w.runs}
         promised: Counter[Worker] = Counter()  # idle slots
         for run_key, worker in sorted(runs.items()):
@@ -159,7 +166,8 @@ class Races:
 
 def _may_be_copied(record: Record, run_key: str) -> bool:
     """Return whether a run is alone, and its worker could still decide a race."""
-    run, copies = record.runs[run_key], [r for r in record.runs.values() if r.original]
+    run = record.runs[run_key]
+    copies = [r for r in record.runs.values() if r.original]
     if record.living() != [run_key] or run_order(run_key)[0] <= record.lost_attempt:
         return False
     if run.original or run.is_in_range or "printed" in run.detail:
@@ -169,7 +177,8 @@ def _may_be_copied(record: Record, run_key: str) -> bool:
 
 
 def _may_take_back(record: Record) -> bool:
-    submitter, runs = record.needs.submitter, record.runs.values()
+    submitter = record.needs.submitter
+    runs = record.runs.values()
     if not (submitter and submitter.may_repeat and record.state is State.RUNNING):
         return False
     is_first = not any(was_returned(run, CauseKind.TAKEN_BACK) for run in runs)

@@ -40,7 +40,8 @@ STRETCH_MIN, STRETCH_MAX = 2.0, 4.0
 
 def may_join(record: Record) -> bool:
     """Return whether a task may be in a range."""
-    needs, submitter = record.needs, record.needs.submitter
+    needs = record.needs
+    submitter = record.needs.submitter
     if not (record.label and submitter and submitter.may_repeat):
         return False
     is_special = needs.race or needs.resources or needs.at_most or needs.halt
@@ -54,7 +55,8 @@ def may_join(record: Record) -> bool:
 
 def note_end(worker: Worker, record: Record, run: Run) -> None:
     """Learn from a run that is over."""
-    range_histories, submitter = worker.range_histories, record.needs.submitter
+    range_histories = worker.range_histories
+    submitter = record.needs.submitter
     if not (record.label and submitter):
         return
     range_history = range_histories.pop(record.label, RangeHistory())
@@ -76,10 +78,8 @@ def note_end(worker: Worker, record: Record, run: Run) -> None:
 
 def work_s(pairing: Pairing) -> float:
     """Return how long a worker's ranges of a task's job should take."""
-    caller, pace = (
-        pairing.context.caller_of(pairing.record),
-        pairing.context.speeds.pace,
-    )
+    caller = pairing.context.caller_of(pairing.record)
+    pace = pairing.context.speeds.pace
     if caller is None or caller is pairing.worker:
         return RANGE_S
     ratio = pace(pairing.worker.name, pairing.now) / pace(caller.name, pairing.now)
@@ -88,11 +88,14 @@ def work_s(pairing: Pairing) -> float:
 
 def length_for(pairing: Pairing) -> int:
     """Return how many tasks a range may have that begins with this one."""
-    context, worker, record = pairing.context, pairing.worker, pairing.record
+    context = pairing.context
+    worker = pairing.worker
+    record = pairing.record
     range_history = worker.range_histories.get(record.label)
     if range_history is None or not worker.is_permanent or not may_join(record):
         return 1
-    range_s, task_s = work_s(pairing), max(range_history.mean_s, 0.0) + BETWEEN_S
+    range_s = work_s(pairing)
+    task_s = max(range_history.mean_s, 0.0) + BETWEEN_S
     if 0 < record.needs.timeout < 2 * LATE * range_s:  # Only an announced run is timed.
         return 1
     most = min(int(range_s / task_s), GROWTH * range_history.ended, LENGTH_MAX)
@@ -112,7 +115,9 @@ def length_for(pairing: Pairing) -> int:
 
 def followers(head: Pairing, candidates: Iterable[Record], count: int) -> list[Record]:
     """Return up to `count` of some tasks of a line, to run behind one of that line."""
-    context, worker, first = head.context, head.worker, head.record
+    context = head.context
+    worker = head.worker
+    first = head.record
     found: list[Record] = []
     disk = worker.free().disk - head.disk
     for record in candidates:

@@ -99,7 +99,8 @@ class Scheduler(Backlog):
     ) -> None:
         """Follow one change of the queue."""
         for run_key, run in record.runs.items():
-            runs, worker = self._runs_of(run.worker), self.workers.get(run.worker)
+            runs = self._runs_of(run.worker)
+            worker = self.workers.get(run.worker)
             if run.phase in LIVING and new is not None:
                 if runs.add(run_key, record) and worker is not None:
                     worker.fresh.add(run_key)
@@ -223,7 +224,8 @@ class Scheduler(Backlog):
     def _first_of_all(self, worker: Worker, now: float) -> Record | None:
         if worker.is_full():
             return None
-        kept, rank = self._kept_tasks(worker), self.lines.rank
+        kept = self._kept_tasks(worker)
+        rank = self.lines.rank
         found: list[Record] = []
         for bound, party in self.lines.parties_in_turn():
             if found and min(map(rank, found)) < bound:
@@ -242,7 +244,8 @@ class Scheduler(Backlog):
     def _first_in_party(
         self, worker: Worker, party: Party, now: float
     ) -> Record | None:
-        best, place = None, self.lines.place
+        best = None
+        place = self.lines.place
         for bound, line in party:
             if best is not None and place(best) < bound:
                 break
@@ -285,7 +288,8 @@ class Scheduler(Backlog):
         """Return the first task of a line that may go to a worker."""
         held = self.end_times.held_jobs(worker, now)
         for record in self._candidates(worker, line, held, now):
-            pairing, job = Pairing(self, worker, record, now), job_for_turns(record)
+            pairing = Pairing(self, worker, record, now)
+            job = job_for_turns(record)
             if FAILING.forbids(pairing) and not streaks.may_try_again(worker, job, now):
                 held.add(job)
                 if held >= line.by_job.keys():
@@ -329,12 +333,14 @@ class Scheduler(Backlog):
         self, worker: Worker, line: WaitingGroup, now: float
     ) -> Iterator[Record]:
         """Yield tasks whose inputs a worker has: job by job, the least copied first."""
-        inventory, shape = self.inventory, line.shape
+        inventory = self.inventory
+        shape = line.shape
         versions = self.lines.version, inventory.version
         if worker.fruitless_scans.get(shape) == versions:
             return
         copied: list[tuple[tuple[int, int], int, Record]] = []
-        has_any, first_turn = False, self.lines.turn_of(line.first)
+        has_any = False
+        first_turn = self.lines.turn_of(line.first)
         for record in islice(line.upcoming(), SCAN):
             files = self.inputs.bulky[record.key]
             if record.needs.data.divisible:
@@ -343,7 +349,8 @@ class Scheduler(Backlog):
                     continue
             elif not inventory.has_all(worker.writer, files):
                 continue
-            has_any, turn = True, self.lines.turn_of(record)
+            has_any = True
+            turn = self.lines.turn_of(record)
             copies = min(len(inventory.copies(file.digest)) for file in files)
             if (copies == 1 and turn == first_turn) or record.key == worker.kept_for:
                 yield record
@@ -394,7 +401,8 @@ class Scheduler(Backlog):
 
     def _be_patient(self, worker: Worker, record: Record, now: float) -> None:
         """Keep a worker free for a task that has been overtaken for long enough."""
-        key, since = record.key, self.passed.setdefault(record.key, now)
+        key = record.key
+        since = self.passed.setdefault(record.key, now)
         if not any(w.runs for w in worker.machine):  # Other programs use its room.
             if worker.kept_for == key:
                 worker.kept_for = ""
@@ -492,7 +500,8 @@ class Scheduler(Backlog):
 
     def _followers(self, head: Pairing) -> list[Record]:
         """Return the tasks that a worker should get in one range with a task."""
-        count, record = ranges.length_for(head) - 1, head.record
+        count = ranges.length_for(head) - 1
+        record = head.record
         if not count or record.line is None or self.is_failing(head.worker, record):
             return []
         line = self.lines.by_shape[record.line]
@@ -523,7 +532,8 @@ class Scheduler(Backlog):
     def _add_run(
         self, record: Record, worker: Worker, ballot: Ballot, terms: dict[str, object]
     ) -> str:
-        attempt, original = record.next_attempt(), str(terms.get("original", ""))
+        attempt = record.next_attempt()
+        original = str(terms.get("original", ""))
         if original:
             attempt = run_order(original)[0]
         inherited = self.chains.inheritance(parents_of(record)).results
@@ -539,7 +549,8 @@ class Scheduler(Backlog):
         if not worker.is_trusted or record.needs.file(DIRECTORY_NAME) is None:
             return {}
         way = Pairing(self, worker, record, now).choice.way
-        caller, trace = self.caller_of(record), self.trace_of(record)
+        caller = self.caller_of(record)
+        trace = self.trace_of(record)
         terms: dict[str, object] = {} if caller is None else {"caller": caller.node_id}
         if way is not Way.PLAIN:
             terms["way"] = way.value

@@ -55,16 +55,19 @@ class SpareRoom:
         return self._answers[job]
 
     def _examine(self, record: Record, now: float) -> RoomForJob:
-        backlog, submitter = self._backlog, record.needs.submitter
+        backlog = self._backlog
+        submitter = record.needs.submitter
         keys = backlog.queue.labels.get(record.label) or [record.key]
         inputs = backlog.inputs.bulky
         sizes = {f.digest: f.size for key in keys for f in inputs.get(key, ())}
-        total, largest = sum(sizes.values()), max(sizes.values(), default=0)
+        total = sum(sizes.values())
+        largest = max(sizes.values(), default=0)
         home = submitter.node if submitter else record.home.node
         comrades = (w for w in backlog.workers.values() if not w.clairvoyant)
         others = [w for w in comrades if w.lasting_id != home and not w.stuck]
         copied: set[str] = set()
-        spare_bytes, for_all = 0, set()
+        spare_bytes = 0
+        for_all = set()
         for worker in others:
             reported = backlog.inventory.by_writer.get(worker.writer, {})
             known = sizes.keys() & reported.keys()

@@ -171,10 +171,12 @@ class Speeds:
 
     def learn(self, record: Record, node: str, detail: Detail, now: float) -> None:
         """Take the figures of a successful run."""
-        took_s, waited_s = detail.get("took", 0.0), detail.get("waited", 0.0)
+        took_s = detail.get("took", 0.0)
+        waited_s = detail.get("waited", 0.0)
         if not 0 <= waited_s <= HALF * took_s:
             return
-        name, seconds = job_of(record), took_s - waited_s
+        name = job_of(record)
+        seconds = took_s - waited_s
         job = self._jobs.pop(name, None) or JobSpeeds(_line_of(record))
         self._jobs[name] = job
         samples = job.nodes.setdefault(node, Samples())
@@ -187,7 +189,8 @@ class Speeds:
         job.computing_s += computing * size_s + START_S
         job.waiting_s += (1 - computing) * size_s
         job.result_bytes += sum([file.size for file in detail.get("large", ())])
-        job.updated, self._has_news = now, True
+        job.updated = now
+        self._has_news = True
         self._is_unstored |= len(job.nodes) > 1
         if len(self._jobs) > JOBS_MAX:  # Single runs must not displace a useful job.
             others = list(self._jobs.items())[:-1]
@@ -224,7 +227,9 @@ class Speeds:
     def paces(self, now: float, kind: JobKind = JobKind.ALL) -> dict[str, float]:
         """Return the fitted factor of each node; that of a missing one is 1."""
         if now - self._fitted >= (REFIT_S if self._has_news else MEMORY_S / 10):
-            self._fitted, self._has_news, self._fits = now, False, {}
+            self._fitted = now
+            self._has_news = False
+            self._fits = {}
             jobs = self._jobs.items()
             self._jobs = {n: job for n, job in jobs if now - job.updated < MEMORY_S}
         if kind not in self._fits:
@@ -252,7 +257,8 @@ class Speeds:
 
     def size_s(self, job: JobSpeeds, now: float) -> float:
         """Return how long a task of a job takes at a pace of 1."""
-        fit, nodes = self.paces(now, job.kind), job.nodes.items()
+        fit = self.paces(now, job.kind)
+        nodes = job.nodes.items()
         tasks = sum([each.count * fit.get(name, 1.0) for name, each in nodes])
         return (job.computing_s + job.waiting_s) / tasks
 

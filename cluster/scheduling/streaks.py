@@ -22,7 +22,8 @@ def note_outcome(worker: Worker, record: Record, is_good: bool, now: float) -> N
     job = job_for_turns(record)
     good, bad, streak, _ = worker.outcomes.pop(job, JobOutcomes())
     if good + bad > RUNS_MAX:
-        good, bad = good / 2, bad / 2
+        good = good / 2
+        bad = bad / 2
     if is_good:
         worker.outcomes[job] = JobOutcomes(good + 1, bad + streak, 0, now)
     else:
@@ -41,7 +42,8 @@ def does_better(other: Worker, worker: Worker, job: str, is_named: bool) -> bool
 
     Tasks without a name count as one job, although they may have nothing in common.
     """
-    own, theirs = worker.outcomes[job], other.outcomes.get(job)
+    own = worker.outcomes[job]
+    theirs = other.outcomes.get(job)
     if theirs is None:  # Its first run of the job will tell.
         is_doubtful = _is_running(other, job) or _was_to_blame(worker, other)
         return other.is_open and not own.good and is_doubtful

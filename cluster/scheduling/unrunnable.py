@@ -38,7 +38,9 @@ class UnrunnableTasks:
     """One leader's patience with such tasks."""
 
     def __init__(self, scheduler: Scheduler, members: Membership, owner: Owner) -> None:
-        self._scheduler, self._members, self._owner = scheduler, members, owner
+        self._scheduler = scheduler
+        self._members = members
+        self._owner = owner
         self._stuck_since: dict[Shape, float] = {}
         self._review_at = 0.0
 
@@ -89,8 +91,10 @@ class UnrunnableTasks:
     # --- programs that no permitted machine has ---------------------------------------
 
     def _give_up(self) -> None:
-        scheduler, now = self._scheduler, self._owner.now
-        former, self._stuck_since = self._stuck_since, {}
+        scheduler = self._scheduler
+        now = self._owner.now
+        former = self._stuck_since
+        self._stuck_since = {}
         for line in scheduler.lines.in_turn():
             shape = line.shape
             cause = self._dead_end(line.first) if line.open and shape.demands else ""
@@ -131,7 +135,8 @@ class UnrunnableTasks:
 
     def _may_be_away(self, record: Record) -> bool:
         """Return whether a node that is not connected may be able to run a task."""
-        scheduler, wanted = self._scheduler, record.needs.conditions
+        scheduler = self._scheduler
+        wanted = record.needs.conditions
         for facts in self._members.everyone().values():
             if facts["writer"] in scheduler.workers:
                 continue
@@ -142,5 +147,6 @@ class UnrunnableTasks:
         return False
 
     def _pairings(self, record: Record) -> list[Pairing]:
-        scheduler, now = self._scheduler, self._owner.now
+        scheduler = self._scheduler
+        now = self._owner.now
         return [Pairing(scheduler, w, record, now) for w in scheduler.workers.values()]

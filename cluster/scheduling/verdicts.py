@@ -100,7 +100,8 @@ def verdict_on(
         return RunDecision(cause=end.void.what)
     if submitter is None or not (end.exit or end.void):
         return RunDecision()
-    machine, way = offer["lasting_id"], way_of(grant)
+    machine = offer["lasting_id"]
+    way = way_of(grant)
     if end.void and end.void.kind is Lack.PROCESSOR:
         return _verdict_on_processor(end.void.what, submitter, machine, way)
     if end.void:
@@ -236,7 +237,8 @@ def _blames_of(case: CallCase) -> list[str]:
 
 def _evidence_of_absence(void: Void, grant: Detail) -> Evidence:
     """Only a run that began without the caller is sure to have had the last trace."""
-    has_trace, awaits = "trace" in grant, ""
+    has_trace = "trace" in grant
+    awaits = ""
     if void.kind is Lack.CALLERS_FILE:
         awaits = FILES
     elif void.kind is Lack.CALLERS_PROGRAM and has_trace:
@@ -317,7 +319,8 @@ class Verdicts:
         if not any(run.evidence.blame for run in record.runs.values()):
             return
         findings = self._jobs.setdefault(_job_of(record), Findings())
-        before, affected = findings.restrictions, list(findings.unchecked)
+        before = findings.restrictions
+        affected = list(findings.unchecked)
         if is_gone:
             findings.recorders.discard(record.key)
             findings.unchecked.pop(record.key, None)
@@ -384,7 +387,10 @@ def _is_plain_failure(run: Run) -> bool:
 
 
 def _finding(run: Run) -> Finding:
-    detail, evidence = run.detail, run.evidence
+    detail = run.detail
+    evidence = run.evidence
     cause = detail.get("cause") or f"exit {detail.get('exit')}"
-    lack, void, sign = evidence.lack, evidence.void, evidence.sign
+    lack = evidence.lack
+    void = evidence.void
+    sign = evidence.sign
     return Finding(detail.get("node", ""), lack, void, sign, cause)

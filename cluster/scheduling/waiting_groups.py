@@ -63,7 +63,8 @@ class JobTasks:
     __slots__ = "line job tasks place".split()
 
     def __init__(self, line: WaitingGroup, job: Share) -> None:
-        self.line, self.job = line, job
+        self.line = line
+        self.job = job
         self.tasks: deque[Record] = deque()
         self.place: Rank | None = None  # in its line; None while it is closed
 
@@ -127,7 +128,8 @@ class WaitingGroups:
 
     def rank(self, record: Record) -> Rank:
         """Return what orders tasks of different parties; the smallest goes first."""
-        owner, job = self._owners[record.owner], self._jobs[job_for_turns(record)]
+        owner = self._owners[record.owner]
+        job = self._jobs[job_for_turns(record)]
         return _rank(record, owner, job)
 
     def place(self, record: Record) -> Rank:
@@ -184,7 +186,8 @@ class WaitingGroups:
         """Count a task and its runs. One that no longer waits leaves its line."""
         if new is not State.WAITING:
             self.move(record, None)
-        before, runs = self._runs.pop(record.key, 0), 0
+        before = self._runs.pop(record.key, 0)
+        runs = 0
         if new is not None:
             living = (run for run in record.runs.values() if run.phase in LIVING)
             runs = sum([not (run.is_queued or record.gives_way(run)) for run in living])
@@ -216,7 +219,8 @@ class WaitingGroups:
 
     def move(self, record: Record, shape: Shape | None) -> None:
         """Move a task to that line, or to none."""
-        former, record.line = record.line, shape
+        former = record.line
+        record.line = shape
         if former == shape:
             return
         self.version += 1
@@ -254,7 +258,8 @@ class WaitingGroups:
 
     def _sort(self, job_tasks: JobTasks) -> None:
         """Give a lane its place in its line, and the line its place in its party."""
-        line, self.version = job_tasks.line, self.version + 1
+        line = job_tasks.line
+        self.version = self.version + 1
         party = self.parties.setdefault(line.shape.party, [])
         if line.open:
             del party[bisect_left(party, (line.open[0][0], line))]

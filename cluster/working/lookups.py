@@ -21,7 +21,8 @@ class Lookups:
     """Keeps `offer["meets"]` up to date."""
 
     def __init__(self, offer: Offer, owner: Owner) -> None:
-        self._offer, self._owner = offer, owner
+        self._offer = offer
+        self._owner = owner
         self._given: frozenset[str] = frozenset()
         self._wanted = self._given  # as many of them as fit into the offer
         self._is_asking = False

@@ -46,7 +46,8 @@ class Pausing:
     """Decides whether this node is paused."""
 
     def __init__(self, executor: RunKeeper, owner: Owner) -> None:
-        self._executor, self._owner = executor, owner
+        self._executor = executor
+        self._owner = owner
         self._reading = SensorReading()
         self._paused_until = self._busy_until = -NEVER
         self._is_hot = False

@@ -23,7 +23,9 @@ class Releases:
     def __init__(
         self, own: pausing.Pausing, context: RuleContext, owner: Owner
     ) -> None:
-        self._pausing, self._context, self._owner = own, context, owner
+        self._pausing = own
+        self._context = context
+        self._owner = owner
         self._due: dict[str, float] = {}  # a paused worker's writer -> its next check
 
     def step(

@@ -28,7 +28,8 @@ def unwanted(record: Record, run_key: str) -> str:
     has_failed = record.state is State.FAILED and not record.given_up
     if is_done or has_failed:
         return SUPERFLUOUS
-    run, rivals = record.runs[run_key], record.rivals(run_key)
+    run = record.runs[run_key]
+    rivals = record.rivals(run_key)
     if not run.original:
         is_outrun = any(each.is_good for each in rivals)
         return OUTRUN if is_outrun and "printed" not in run.detail else ""
@@ -74,7 +75,8 @@ def defers(record: Record, run_key: str) -> bool:
 
 def duplicates(record: Record, run_key: str) -> list[str]:
     """Return the other live runs of a task, except rivals and sealed copies."""
-    own, runs = (run_key, record.runs[run_key].original), record.runs
+    own = (run_key, record.runs[run_key].original)
+    runs = record.runs
     others = (key for key in record.living() if key not in own)
     return [k for k in others if runs[k].original != run_key and not runs[k].is_sealed]
 

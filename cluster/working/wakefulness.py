@@ -17,7 +17,8 @@ class Wakefulness:
     """Decides whether this machine must stay awake."""
 
     def __init__(self, executor: RunKeeper, owner: Owner) -> None:
-        self._executor, self._owner = executor, owner
+        self._executor = executor
+        self._owner = owner
         self._until = -NEVER
 
     def decide(self) -> bool:

@@ -110,8 +110,11 @@ class RunKeeper:
         is_shared: Callable[[str, bool], bool],
         owner: Owner,
     ) -> None:
-        self._queue, self._is_shared, self._owner = queue, is_shared, owner
-        self.writer, self.files = me.writer, files
+        self._queue = queue
+        self._is_shared = is_shared
+        self._owner = owner
+        self.writer = me.writer
+        self.files = files
         self.given_tags = clipped(me.tags)  # all but its architecture
         self.offer = _first_offer(me, self.given_tags)
         self.mine: dict[str, str] = {}  # what runs here: run key -> task key
@@ -159,7 +162,8 @@ class RunKeeper:
 
     def on_found(self, holds: Iterable[str], memory: int | None, disk: int) -> None:
         """Learn which conditions hold here, and what is free (None: all memory)."""
-        self._checked, self._asked = self._asked or frozenset(), None
+        self._checked = self._asked or frozenset()
+        self._asked = None
         self.is_measured = True
         self._owner.turn_by(self._owner.now)
         self.offer["holds"] = clipped(holds)
@@ -178,7 +182,8 @@ class RunKeeper:
         records = self._queue.records
         for digest in self.files.intersection(self._lacked):
             self.stop_awaiting(digest)
-        keys, self.changed = sorted(self.changed), set()
+        keys = sorted(self.changed)
+        self.changed = set()
         gone = {key for key in keys if key not in records}
         for record in filter(None, map(records.get, keys)):
             for run_key, run in sorted(record.runs.items()):
@@ -350,7 +355,8 @@ class RunKeeper:
         )
         if not all(map(record.is_reserve, copies)):  # This run was taken for lost.
             return False
-        needs, detail = record.needs, record.runs[run_key].detail
+        needs = record.needs
+        detail = record.runs[run_key].detail
         is_replaceable = needs.allows_copies and way_of(detail) is not Way.LOCAL
         if is_replaceable and not needs.race and "printed" not in detail:
             self._queue.amend(record.key, run_key, printed=True)
@@ -359,7 +365,8 @@ class RunKeeper:
 
     def stop(self) -> None:
         """Hand back all runs, and take no more."""
-        self.is_stopping, self.hindrance = True, HANDED_BACK
+        self.is_stopping = True
+        self.hindrance = HANDED_BACK
         self.hand_back()
 
     def hand_back(self) -> None:
@@ -427,7 +434,8 @@ class RunKeeper:
             why = why or f"it failed ({how}) while another copy ran"
             self._advance(key, end.run, Phase.RETURNED, why=why)
         elif record and not why and _deserves_more_memory(record, end):
-            why, peak = "it ran out of memory", end.peak or 0
+            why = "it ran out of memory"
+            peak = end.peak or 0
             self._advance(
                 key, end.run, Phase.RETURNED, why=why, void=why, oom=True, peak=peak
             )

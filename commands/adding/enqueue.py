@@ -39,7 +39,8 @@ def resolve_condition(
     """
     if not names_a_task(condition):
         return condition
-    kind, name = condition.kind, condition.argument
+    kind = condition.kind
+    name = condition.argument
     try:
         return kind.of(keys.get(name) or lookup.find_task(core, name).root)
     except CommandError as error:

@@ -62,7 +62,8 @@ def _grammar(verb: str) -> _Grammar:
         for spelling in filter(None, (option.spelling, option.also))
     }
     meanings = {**_inherited_abbreviations(meanings), **meanings}
-    short, long = "", []
+    short = ""
+    long = []
     for spelling, option in meanings.items():
         if spelling.startswith("--"):
             long.append(spelling[2:] + ("=" if option.metavar else ""))
@@ -93,7 +94,8 @@ def with_options(needs: Needs, given: Given) -> Needs:
 
 def value_of(option: TaskOption, word: str) -> object:
     """Return what a word means as the value of an option, or raise UsageError."""
-    name, kind = option.called or option.spelling, option.value
+    name = option.called or option.spelling
+    kind = option.value
     if not option.metavar:
         return not getattr(NO_NEEDS, option.field, False)
     if isinstance(kind, Size):

@@ -29,6 +29,8 @@ async def read_start_time(call: Call, text: str) -> StartTime:
             call.err(f"{text} is in {format_duration(delay_s)}")
         else:
             call.err(f"{text} was {format_duration(-delay_s)} ago, so nothing is held")
-    me, delay_s = call.core.me, max(delay_s, 0.0)
-    due, wall = call.core.now + delay_s, time.time() + delay_s
+    me = call.core.me
+    delay_s = max(delay_s, 0.0)
+    due = call.core.now + delay_s
+    wall = time.time() + delay_s
     return StartTime(text, delay_s, me.writer, due, me.node_id, wall)

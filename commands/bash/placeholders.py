@@ -104,7 +104,8 @@ class Fields(NamedTuple):
         """Return the meaning of a match of `pattern`."""
         if found[0] == "{#}":
             return ValuePlaceholder(NUMBER)
-        key, part = found["key"], found["part"]
+        key = found["key"]
+        part = found["part"]
         if not key:
             return ValuePlaceholder(part)
         return ValuePlaceholder(
@@ -158,7 +159,8 @@ def join_words(words: Sequence[str], fields: Fields | None) -> str:
 
 
 def _quote_around(word: str, pattern: re.Pattern[str]) -> str:
-    pieces, start = [], 0
+    pieces = []
+    start = 0
     for found in pattern.finditer(word):
         if found.start() > start:
             pieces.append(shlex.quote(word[start : found.start()]))

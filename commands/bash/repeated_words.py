@@ -36,7 +36,8 @@ def find_repeated(
     words = set()
     for marker in plural:
         line = line_of[marker]
-        span, word = line.places[marker].argument, _word_around(line, marker)
+        span = line.places[marker].argument
+        word = _word_around(line, marker)
         if line is not lines[0] and "$" in word:  # The outer shell may expand that.
             raise NotRepeatable("beside a $ in the line for another shell")
         for other in MARKER.findall(word):

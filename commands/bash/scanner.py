@@ -143,16 +143,19 @@ class Scanner:
     @contextmanager
     def within(self, end: int) -> Iterator[None]:
         """Treat the text as ending at `end`, and continue from there afterwards."""
-        outer_end, self.end = self.end, end
+        outer_end = self.end
+        self.end = end
         yield
-        self.position, self.end = end, outer_end
+        self.position = end
+        self.end = outer_end
 
     @contextmanager
     def nested(self, evaluated: Quoting | None) -> Iterator[None]:
         """Go one level deeper. If bash evaluates the text there, quotes are no help."""
         if self._depth >= NESTING_MAX:
             raise TooDeep
-        outer, self._evaluated = self._evaluated, evaluated
+        outer = self._evaluated
+        self._evaluated = evaluated
         self._depth += 1
         yield
         self._depth -= 1
@@ -306,7 +309,8 @@ class Scanner:
         start = self.position
         end = start + len(self.match(_BACKQUOTED))
         self.position = start
-        outer, self._in_backquotes = self._in_backquotes, True
+        outer = self._in_backquotes
+        self._in_backquotes = True
         with self.nested(None), self.within(end):
             self.read_commands("")
         self._in_backquotes = outer

@@ -143,14 +143,16 @@ class _Parser(Scanner):
 
     def read_commands(self, closer: str) -> None:
         first = len(self.commands)
-        outer_documents, self._documents = self._documents, []
+        outer_documents = self._documents
+        self._documents = []
         self._read_subshell(closer)
         self._documents = outer_documents
         for command in self.commands[first:]:
             command.is_output_used = True
 
     def _read_subshell(self, closer: str) -> None:
-        outer, self._subshells = self._subshells, (*self._subshells, self.position)
+        outer = self._subshells
+        self._subshells = (*self._subshells, self.position)
         self.read_list(closer)
         self._subshells = outer
 
@@ -206,7 +208,8 @@ class _Parser(Scanner):
         if operator:
             self._read_redirection(command, operator)
         elif self.peek(2) == "((":
-            self.position, self.has_branches = self.position + 1, True
+            self.position = self.position + 1
+            self.has_branches = True
             self.read_expression("(", ")", Quoting.ARITHMETIC)
         elif self.take("("):
             with self.nested(None):
@@ -309,7 +312,8 @@ class _Parser(Scanner):
         self._documents.append(_Document(command, delimiter, is_literal, strips_tabs))
 
     def _read_documents(self) -> None:
-        documents, self._documents = self._documents, []
+        documents = self._documents
+        self._documents = []
         for document in documents:
             end = self._find_delimiter(document)
             is_literal = document.is_literal

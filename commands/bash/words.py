@@ -144,7 +144,9 @@ def _sequence(text: str, most: int) -> list[str]:
     numbers = _NUMBERS.fullmatch(text)
     if not numbers:
         return ["*"] if ".." in text and MARKER.search(text) else []
-    first, last, step = int(numbers[1]), int(numbers[2]), int(numbers[3] or 1) or 1
+    first = int(numbers[1])
+    last = int(numbers[2])
+    step = int(numbers[3] or 1) or 1
     items = range(first, last + 1, step) or range(first, last - 1, -step)
     if len(items) > most:
         return ["*"]

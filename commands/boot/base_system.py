@@ -130,7 +130,8 @@ def _run_mmdebstrap(part: str, scratch: str) -> None:
         f"--customize-hook=sync-out /out {part}",
         SUITE,
     ]
-    problem, ahead = NO_NAMESPACE, dict(STEPS)
+    problem = NO_NAMESPACE
+    ahead = dict(STEPS)
     said: list[str] = []
     with subprocess.Popen(
         command,

@@ -72,7 +72,8 @@ def boot_image(arguments: Sequence[str]) -> int:
 def _target(name: str) -> str:
     """Return the real path of the image, or raise UsageError."""
     path = os.path.realpath(name)
-    folder, exists = os.path.dirname(path), os.path.lexists(path)
+    folder = os.path.dirname(path)
+    exists = os.path.lexists(path)
     if os.path.isdir(path) or name.endswith("/"):
         problem = "is a folder"
     elif folder == "/dev" or (os.path.exists(name) and not os.path.isfile(name)):

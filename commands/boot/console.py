@@ -61,8 +61,10 @@ async def console(call: Call) -> None:
 
 async def _screen(call: Call) -> list[str]:
     free = format_size(await call.in_thread(free_bytes, call.role.config.directory))
-    offer, found = call.core.executor.offer, _connectivity(call)
-    cores, memory = counted(offer["cores"], "core"), format_size(offer["memory"])
+    offer = call.core.executor.offer
+    found = _connectivity(call)
+    cores = counted(offer["cores"], "core")
+    memory = format_size(offer["memory"])
     sections = {
         "Name": [offer["name"]],
         "Address": [found.address or "none"],
@@ -79,7 +81,8 @@ async def _screen(call: Call) -> list[str]:
 
 
 def _connectivity(call: Call) -> Connectivity:
-    core, role = call.role.core, call.role
+    core = call.role.core
+    role = call.role
     if isinstance(core, GhostCore):
         is_diskless = (
             {core.clairvoyant: False} if core.peer and core.clairvoyant else {}
@@ -128,7 +131,8 @@ def membership_lines(found: Connectivity) -> list[str]:
 
 
 def _work(call: Call) -> Iterator[str]:
-    executor, records = call.core.executor, call.core.queue.records
+    executor = call.core.executor
+    records = call.core.queue.records
     offer = executor.offer
     closed = offer["stuck"] or offer["paused"] or "it is drained" * offer["draining"]
     if closed:

@@ -43,7 +43,8 @@ class Borrower:
         self._pilots = Pilots(options)
         self._why_none = ""  # as the user was last told
         self._demand = Demand(0, 0, "")
-        self._listing_at, self._listing_s = 0.0, LISTING_FIRST_S
+        self._listing_at = 0.0
+        self._listing_s = LISTING_FIRST_S
         self._is_unsure = False  # A submission that failed may have made a job.
         self._may_log_in = True
 
@@ -121,7 +122,8 @@ class Borrower:
     def _list_jobs(self, demand: Demand) -> None:
         self._listing_s = min(1.5 * self._listing_s, LISTING_MOST_S)
         self._listing_at = time.monotonic() + self._listing_s
-        states, seen = self._slurm.jobs(), self._gateway.sightings()
+        states = self._slurm.jobs()
+        seen = self._gateway.sightings()
         self._is_unsure = False
         for job in self._pilots.on_listing(states, seen, demand):
             outcome = "ended" if job in seen.arrived else "ended without arriving"
@@ -136,7 +138,8 @@ class Borrower:
             time.sleep(STEP_S)
 
     def _reconnect(self) -> None:
-        delay, refusals = RECONNECT_FIRST_S, 0
+        delay = RECONNECT_FIRST_S
+        refusals = 0
         while True:
             try:
                 self._site.connect()

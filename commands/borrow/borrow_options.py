@@ -40,7 +40,8 @@ class BorrowOptions(NamedTuple):
 
 def parse(arguments: Sequence[str]) -> BorrowOptions:
     """Read the arguments, or raise UsageError."""
-    own, sbatch = list(arguments), []
+    own = list(arguments)
+    sbatch = []
     if "--" in own:
         own, sbatch = own[: own.index("--")], own[own.index("--") + 1 :]
     try:

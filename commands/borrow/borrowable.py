@@ -42,7 +42,9 @@ async def borrowable(call: Call) -> None:
         parse_argument("a size", text, int, "Write a whole number")
         for text in words[:3]
     )
-    core, tasks, wanted = call.core, 0, 0
+    core = call.core
+    tasks = 0
+    wanted = 0
     reasons: Counter[str] = Counter()
     counted_in: Counter[str] = Counter()  # by job, for --at-most
     pilot = _future_pilot(core, cores, memory, int(usable_s(seconds)))
@@ -110,11 +112,13 @@ def _future_pilot(core: Core, cores: int, memory: int, lease_s: int) -> Worker:
 
 def _give_software(pilot: Worker, scheduler: Scheduler, session: str) -> None:
     """Expect what this borrow's pilots have shown, so that none is started in vain."""
-    pilot.lasting_id, pilot.system = session, ""
+    pilot.lasting_id = session
+    pilot.system = ""
     pilot.meets = dict.fromkeys(scheduler.requirements, True)
     last = scheduler.last_temporary
     if last is not None and last.lasting_id == session:
-        pilot.system, pilot.meets = last.system, {**pilot.meets, **last.meets}
+        pilot.system = last.system
+        pilot.meets = {**pilot.meets, **last.meets}
 
 
 def _may_hold(condition: Condition) -> bool:

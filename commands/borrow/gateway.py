@@ -45,7 +45,9 @@ class Pair:
     """A pilot's link, and the link that stands in for it at the comrade."""
 
     def __init__(self, pilot: net.Link, home: net.Link, guard: Guard) -> None:
-        self.pilot, self.home, self.guard = pilot, home, guard
+        self.pilot = pilot
+        self.home = home
+        self.guard = guard
 
     def other(self, link: net.Link) -> net.Link:
         """Return the link at the other side."""
@@ -57,7 +59,8 @@ class Gateway:
 
     def __init__(self, credential: bytes, session: str, home: HomeComrade) -> None:
         self.home = home
-        self._credential, self._session = credential, session
+        self._credential = credential
+        self._session = session
         self._loop = Loop(self._flush, say)
         self._listener: socket.socket | None = None
         self._strangers: dict[net.Link, None] = {}  # oldest first
@@ -160,7 +163,8 @@ class Gateway:
         pair = self._pairs.get(link)
         if pair is None:
             return
-        guard, job = pair.guard, pair.guard.job
+        guard = pair.guard
+        job = pair.guard.job
         judge = guard.from_pilot if link is pair.pilot else guard.from_home
         try:
             self._carry_out(judge(kind, fields), kind, link, pair)

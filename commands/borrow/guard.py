@@ -66,7 +66,8 @@ class Guard:
     def __init__(self, writer: str, is_taken: Callable[[str], bool]) -> None:
         self.job = ""  # as the pilot says
         self.has_worked = False
-        self._writer, self._is_taken = writer, is_taken
+        self._writer = writer
+        self._is_taken = is_taken
         self._term = 0  # the highest that the comrade has mentioned
         self._records: dict[str, str] = {}  # as the comrade sent them, by key
         self._readable: set[str] = set()  # digests
@@ -224,7 +225,8 @@ class Guard:
 
 def _may_hold(condition: Condition, offer: Offer) -> bool:
     """Keep a pilot from claiming the tasks that are meant for nodes with other tags."""
-    kind, argument = condition.kind, condition.argument
+    kind = condition.kind
+    argument = condition.argument
     if kind is ConditionKind.TAG:
         return argument in offer["tags"]
     if kind in (ConditionKind.IS, ConditionKind.ON):

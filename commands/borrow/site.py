@@ -49,7 +49,8 @@ class Site:
         self.directory = self.user = ""  # known once connected; the user is a number
         self.variables: dict[str, str] = {}
         self.may_have_files = False
-        self._setup, self._folder_name = setup, ".leoronic-borrow-" + session
+        self._setup = setup
+        self._folder_name = ".leoronic-borrow-" + session
         self._connection = SshMaster(host) if host else None
         self._session: ssh.SshSession | None = None
         self._requests = 0
@@ -96,7 +97,8 @@ class Site:
 
     def last_words(self, job: str) -> str:
         """Return why a pilot ended, from its log."""
-        log, reader = self._ask(string, "log", job), ssh.AnswerReader()
+        log = self._ask(string, "log", job)
+        reader = ssh.AnswerReader()
         reader.feed(log.encode())
         reader.finish()
         failure = setup.failure(reader.answers)
@@ -119,7 +121,8 @@ class Site:
             self._connection.close()
 
     def _end_session(self) -> None:
-        session, self._session = self._session, None
+        session = self._session
+        self._session = None
         if session is not None:
             session.close()
 

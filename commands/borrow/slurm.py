@@ -34,7 +34,8 @@ class Slurm:
     """This borrow's jobs on one site."""
 
     def __init__(self, site: Site, options: BorrowOptions, session: str) -> None:
-        self._site, self._options = site, options
+        self._site = site
+        self._options = options
         self._session = session
         self._name = "leoronic-" + session
         self._jobs: dict[str, str] = {}  # the cluster of each that has not ended, by id
@@ -80,7 +81,8 @@ class Slurm:
 
     def jobs(self) -> dict[str, str]:
         """Return the state of each pilot that has not ended, by id."""
-        states, clusters = {}, {}
+        states = {}
+        clusters = {}
         # scancel does not accept "all", so a cluster's own name must come after it.
         for cluster in sorted(self._clusters, key=lambda name: name != "all"):
             words = ["squeue", "-h", "-a", "-u", self._site.user, "-o", ROW_FORMAT]
@@ -133,7 +135,8 @@ class Slurm:
         return self._options.clusters or inherited or DEFAULT
 
     def _sbatch(self, mode: str) -> str:
-        options, directory = self._options, self._site.directory
+        options = self._options
+        directory = self._site.directory
         start = ["python3", *PYTHON_OPTIONS, directory + "/program/node/__init__.py"]
         start += ["roles.pilot", directory, self._session]
         start += [str(options.seconds), str(options.idle_s)]

@@ -122,7 +122,9 @@ class SshMaster:
 
     def _call_aloud(self, words: Sequence[str]) -> tuple[int, bytes]:
         """Run ssh; show its messages as they come, and return them with its code."""
-        path, said, code = self._folder + "/messages", b"", None
+        path = self._folder + "/messages"
+        said = b""
+        code = None
         with open(path, "wb") as sink, open(path, "rb") as source:
             null = subprocess.DEVNULL
             process = subprocess.Popen(words, stdin=null, stdout=null, stderr=sink)

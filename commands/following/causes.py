@@ -115,7 +115,8 @@ def describe(core: Core, group: list[Record], count: int = 1) -> str:
 def next_step(core: Core, group: Sequence[Record]) -> str:
     """Return what would help tasks that failed alike, unless their error says so."""
     record = group[0]
-    detail, submitter = reasons.detail(record), record.needs.submitter
+    detail = reasons.detail(record)
+    submitter = record.needs.submitter
     if record.state is not State.FAILED or submitter is None:
         return ""
     advice = _advice_for_void(evidence_in(detail), submitter)
@@ -180,9 +181,11 @@ def _moved(blame: str, finding: Finding, home: str) -> str:
 
 
 def _remedy_for_move(void: str) -> str:
-    withheld, changed = _WITHHELD.fullmatch(void), _CHANGED.fullmatch(void)
+    withheld = _WITHHELD.fullmatch(void)
+    changed = _CHANGED.fullmatch(void)
     if withheld:
-        path, cache = withheld[1], re.match(r"~/\.cache/[^/]+", withheld[1])
+        path = withheld[1]
+        cache = re.match(r"~/\.cache/[^/]+", withheld[1])
         if cache and not has_known_name(path):  # A model has many files.
             path = cache[0]
         return f"To let other machines read it, add: --send {_as_word(path)}"

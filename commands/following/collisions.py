@@ -23,7 +23,8 @@ class Collisions:
         """Return a task's notes without the known collisions. The first gets advice."""
         if not record.label:
             return notes
-        advice, rest = "", SEPARATOR + notes
+        advice = ""
+        rest = SEPARATOR + notes
         for note, path in collisions_in(notes):
             if (record.label, path) in self._reported:
                 rest = rest.replace(SEPARATOR + note, "", 1)

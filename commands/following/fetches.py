@@ -38,7 +38,8 @@ def fetchers_for(core: Core, records: Iterable[Record]) -> list[Worker]:
     workers = list(filter(is_fetching, scheduler.workers.values()))
     if not workers:
         return []
-    of_runs, ready = set(), {}
+    of_runs = set()
+    ready = {}
     for record in records:
         if record.state is State.RUNNING:
             of_runs.add(fetcher_of(core, record))

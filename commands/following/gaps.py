@@ -40,7 +40,8 @@ class OutputUnavailable(Refused):
     def __init__(self, record: Record, which: str, cause: Cause) -> None:
         gap = _Gap(0, title(record), record.shown)
         super().__init__(_one_line(_noun([which]), cause, gap))
-        self.which, self.cause = which, cause
+        self.which = which
+        self.cause = cause
 
 
 class _Gap(NamedTuple):

@@ -25,7 +25,8 @@ class HeldMachines:
 
     def news(self, waiting: Sequence[Record]) -> Iterator[str]:
         """Yield one message for each machine, given a sample of the waiting tasks."""
-        scheduler, now = self._core.scheduler, self._core.now
+        scheduler = self._core.scheduler
+        now = self._core.now
         self._since = {
             worker.name: self._since.get(worker.name, now)
             for worker in scheduler.workers.values()

@@ -64,7 +64,8 @@ class Idleness:
 
     def __init__(self, core: Core, label: str) -> None:
         self._core = core
-        keys, live = core.queue.labels.get(label, ()), core.queue.records.live
+        keys = core.queue.labels.get(label, ())
+        live = core.queue.records.live
         # A stack, from whose top the tasks that have started are removed.
         self._waiting = [live[key] for key in keys if key in live]
         self._has_seen_all = len(self._waiting) == len(keys)
@@ -82,10 +83,12 @@ class Idleness:
 
     def watch(self) -> None:
         """Note what keeps each machine from the job now."""
-        core, waiting = self._core, self._waiting
+        core = self._core
+        waiting = self._waiting
         for name, idle_reason in self._current.items():
             self._seconds[name][idle_reason] += core.now - self._watched_at
-        self._current, self._watched_at = {}, core.now
+        self._current = {}
+        self._watched_at = core.now
         while len(waiting) > 1 and (
             waiting[-1].state is not State.WAITING or waiting[-1].living()
         ):
@@ -128,7 +131,9 @@ class Idleness:
 
     def _in_hindsight(self, pairing: Pairing, active: set[str]) -> IdleReason:
         """Say what is known of a machine for which no obstacle was seen."""
-        scheduler, worker, now = self._core.scheduler, pairing.worker, pairing.now
+        scheduler = self._core.scheduler
+        worker = pairing.worker
+        now = pairing.now
         for text in eligibility.requirements_for(pairing):
             if text not in worker.meets:  # A node remembers only what it has.
                 doubt = "may lack " + shown_requirement(text)
@@ -190,7 +195,8 @@ def _fate(record: Record, run: Run) -> IdleReason:
 
 def _exclusion(core: Core, pairing: Pairing) -> IdleReason | None:
     """Say why a machine would not get a task even if it were idle and fast."""
-    worker, rule = pairing.worker, pairing.first_against(eligibility.FIT)
+    worker = pairing.worker
+    rule = pairing.first_against(eligibility.FIT)
     if worker.paused or worker.draining:
         return PAUSED if worker.paused else DRAINED
     if worker.stuck:
@@ -221,7 +227,8 @@ def _objection(core: Core, pairing: Pairing, rule: Rule) -> IdleReason:
 
 def _delay(pairing: Pairing) -> IdleReason | None:
     """Say why a suitable machine does not get a task that is ready to start."""
-    worker, record = pairing.worker, pairing.record
+    worker = pairing.worker
+    record = pairing.record
     if not record.line or not pairing.passes((*eligibility.PACING, eligibility.LOOKUP)):
         return None
     if not pairing.passes(eligibility.ROOM):

@@ -65,7 +65,8 @@ async def match(call: Call, word: str) -> Match:
     """Return the task, or the tasks of the job, that a word means."""
     if word in ("", "all"):
         raise UsageError(f"{quoted(word)} is not an id. Name one task or one job")
-    queue, word = call.core.queue, await id_or_name(call, word)
+    queue = call.core.queue
+    word = await id_or_name(call, word)
     try:
         return Match(listing(call, [find_task(call.core, word)]), "")
     except Refused:
@@ -80,7 +81,8 @@ async def match(call: Call, word: str) -> Match:
 async def id_or_name(call: Call, word: str) -> str:
     """Turn a printed form into a task's id or a job's name; keep any other word."""
     queue = call.core.queue
-    with_id, with_value = _WITH_ID.fullmatch(word), _WITH_VALUE.fullmatch(word)
+    with_id = _WITH_ID.fullmatch(word)
+    with_value = _WITH_VALUE.fullmatch(word)
     if with_id:
         return with_id[1]
     job = with_value[1] if with_value else word
@@ -104,7 +106,8 @@ async def id_or_name(call: Call, word: str) -> str:
 
 
 async def _ids_with_value(call: Call, keys: list[str], value: str) -> list[str]:
-    exact, similar = [], []
+    exact = []
+    similar = []
     for record in newest_tries(call, keys):
         if record.value == value:
             exact.append(record.shown)
@@ -155,8 +158,10 @@ async def load(call: Call, keys: Iterable[str]) -> list[Record]:
 
 def newest_tries(call: Call, keys: Iterable[str]) -> TaskList:
     """Return the newest try of each of these tasks, each once."""
-    queue, roots = call.core.queue, origins(call.core)
-    newest, retried = listing(call), set()
+    queue = call.core.queue
+    roots = origins(call.core)
+    newest = listing(call)
+    retried = set()
     for key in filter(queue.records.__contains__, keys):
         root = roots.get(key, key)
         if root not in queue.tries:
@@ -211,7 +216,8 @@ class ShortTitles:
         """Return "resize[a.jpg]" within a width."""
         if not value:
             return self._jobs.fit(job, width)
-        room, value = width - len("[]"), printable(value)
+        room = width - len("[]")
+        value = printable(value)
         name = self._jobs.fit(job, room - min(len(value), VALUE_CHARS_MIN, room // 2))
         values = self._values.get(job) or ShortNames()
         return f"{name}[{values.fit(value, room - len(name))}]"

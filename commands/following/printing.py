@@ -121,7 +121,9 @@ class OutputPrinter:
         self.is_spoiled = False  # stdout has a part that the run that counts lacks
         self.missing: list[OutputUnavailable] = []  # the streams that were skipped
         self.is_patient = True  # it waits for a node that has just left
-        self._call, self._streams, self._on_stderr = call, streams, on_stderr
+        self._call = call
+        self._streams = streams
+        self._on_stderr = on_stderr
         # The first attempt whose output is still to be printed.
         self._attempt = 1 if from_first_attempt else _attempt_of(record.telling_run())
         # Between two runs, `_run_key` is '' and `_latest_key` keeps the earlier one.
@@ -142,12 +144,14 @@ class OutputPrinter:
     def continue_from(self, place: WaitPosition) -> None:
         """Skip what an earlier call has printed of this task."""
         self._run_key = self._latest_key = place.run
-        self._attempt, self.is_spoiled = _attempt_of(place.run), place.is_spoiled
+        self._attempt = _attempt_of(place.run)
+        self.is_spoiled = place.is_spoiled
         self._progress.update((w, _Progress(*mark)) for w, mark in place.marks.items())
 
     async def print_more(self, record: Record) -> bool:
         """Print the next piece of each stream. Say whether to call again at once."""
-        now, run = self._call.core.now, record.runs.get(self._run_key)
+        now = self._call.core.now
+        run = record.runs.get(self._run_key)
         next_key, is_retry = self._sequel(record)
         if self._is_forgotten(record):
             return False
@@ -164,7 +168,8 @@ class OutputPrinter:
         is_whole = has_ended and run is not None
         has_printed = await self._print_pieces(record, is_whole)
         if has_printed:
-            self._poll_s, self.poll_at = POLL_FIRST_S, now
+            self._poll_s = POLL_FIRST_S
+            self.poll_at = now
         elif now >= self.poll_at:
             self._poll_s = min(2 * self._poll_s, POLL_MAX_S)
             rest_s = min(PAUSE_PER_ANSWER * (self._call.core.now - now), 2 * ANSWER_S)
@@ -238,7 +243,8 @@ class OutputPrinter:
             self._streams = [stream for stream in self._streams if stream[1] != "R"]
 
     async def _print_pieces(self, record: Record, is_whole: bool) -> bool:
-        has_printed, self.is_caught_up = False, True
+        has_printed = False
+        self.is_caught_up = True
         for which, kind in self._streams:
             progress = self._progress[which]
             piece = await self._read(record, which, progress.offset)
@@ -249,7 +255,8 @@ class OutputPrinter:
             is_all_read = progress.offset == size
             if new is None or (is_whole and is_all_read and progress.is_behind):
                 self._begin_again(record, which, kind)
-                has_printed, self.is_caught_up = True, False
+                has_printed = True
+                self.is_caught_up = False
                 continue
             self._call.raw(new, kind)
             if new and which == "err" and self._on_stderr is not None:
@@ -368,7 +375,8 @@ async def read_piece(
 
     With `is_final` the piece cannot be taken back, so no sealed copy may win after it.
     """
-    role, run = call.role, record.runs.get(run_key)
+    role = call.role
+    run = record.runs.get(run_key)
     if run is None:
         return b"", 0
     if run.phase is Phase.STARTED and record.gives_way(run):
@@ -427,7 +435,8 @@ async def _read_stored(
 ) -> bytes | None:
     """Return a piece of a finished output. It is copied here first, if it fits."""
     role, (size, digest) = call.role, content
-    contents, disk = role.store.contents, role.store.disk
+    contents = role.store.contents
+    disk = role.store.disk
     if size > SMALL_BYTES and digest not in contents.held:
         if await disk.submit(free_bytes, contents.folder) < size + FREE_BYTES:
             for node in [worker, *call.core.holders(digest)]:

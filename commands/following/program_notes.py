@@ -56,7 +56,8 @@ class ProgramNotes:
                     )
 
     async def _changed(self, label: str, record: Record) -> list[str]:
-        call, submitter = self._call, record.needs.submitter
+        call = self._call
+        submitter = record.needs.submitter
         caller = call.core.scheduler.caller_of(record)
         if not (submitter and caller and caller.writer == own_writer(call)):
             return []

@@ -83,7 +83,8 @@ class Progress:
 
         Raise Refused if none of the remaining tasks can ever start.
         """
-        call, core = self._call, self._call.core
+        call = self._call
+        core = self._call.core
         self._seen_version = core.queue.version, core.members.version
         self._update_at = core.now + UPDATE_S + len(records) / TASKS_PER_EXTRA_S
         if self._is_one_of_many:
@@ -166,7 +167,8 @@ class Progress:
 
     def _time_left(self, unfinished: list[Record]) -> str:
         core = self._call.core
-        earlier, self._unfinished = self._unfinished, unfinished
+        earlier = self._unfinished
+        self._unfinished = unfinished
         self._finished.extend(x for x in reversed(earlier) if not is_open(core, x.key))
         if len({record.label for record in unfinished}) > 1:
             return ""  # One job's tasks say nothing about another's.
@@ -205,7 +207,8 @@ class Progress:
         elif self._is_logged and self._counts != self._logged_counts:
             if now >= self._log_at:
                 self._call.err(self._counts)
-                self._logged_counts, self._log_at = self._counts, now + LOG_S
+                self._logged_counts = self._counts
+                self._log_at = now + LOG_S
 
     async def _check_hope(self, left: list[Record]) -> None:
         blocker = ""
@@ -228,7 +231,8 @@ async def reason_to_stay(call: Call, job: str, tasks: TaskList) -> str:
     core = call.core
     if not any(is_open(core, key) for key in tasks.keys):
         return ""
-    departure, deadline = Departure(core, own_writer(call)), core.now + LEARNING_S
+    departure = Departure(core, own_writer(call))
+    deadline = core.now + LEARNING_S
     while departure.learn(job) and core.now < deadline:
         await call.checkpoint()
     leave = departure.decide(x for x in awaited(core, tasks) if is_open(core, x.key))

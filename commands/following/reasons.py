@@ -107,7 +107,8 @@ def explanation(core: Core, record: Record, is_plain: bool = False) -> Iterator[
     fetchers = fetches.fetchers_for(core, [record])
     if fetchers:
         yield fetches.sentence(fetchers)
-    failures, tries = len(record.attempts(Phase.ENDED)), record.needs.retries + 1
+    failures = len(record.attempts(Phase.ENDED))
+    tries = record.needs.retries + 1
     if failures and tries > 1:
         yield f"{failures} of {tries} tries failed"
     losses = len(record.attempts(Phase.LOST))
@@ -210,7 +211,8 @@ def races(record: Record) -> Iterator[str]:
     outrun = [detail(record).get("original")] if record.state is State.DONE else []
     for key in sorted(record.runs, key=run_order):
         run = record.runs[key]
-        node, why = run.detail.get("node", ""), run.detail.get("why")
+        node = run.detail.get("node", "")
+        why = run.detail.get("why")
         if run.original and key in record.living():
             yield f"a second copy runs on {node}"
             if record.gives_way(run):
@@ -286,7 +288,8 @@ def is_unsuccessful(record: Record) -> bool:
 
 def failure(record: Record, machines: str) -> str:
     """Say how a task failed, as in "failed on old1 (exit 3): no such sensor"."""
-    text, run = f"failed on {machines}" if machines else "failed", detail(record)
+    text = f"failed on {machines}" if machines else "failed"
+    run = detail(record)
     if "exit" in run:
         text += f" (exit {run['exit']})"
     return f"{text}: {cause(record)}{memory_advice(record)}" if cause(record) else text
@@ -294,7 +297,8 @@ def failure(record: Record, machines: str) -> str:
 
 def ending(record: Record) -> str:
     """Say in one line what state a task is in, or how it ended."""
-    name, run = title(record), detail(record)
+    name = title(record)
+    run = detail(record)
     where = f" on {run['node']}" if "node" in run else ""
     if record.state is State.FAILED:
         text = f"{name} {failure(record, run.get('node', ''))}"
@@ -354,7 +358,8 @@ def _running_notes(core: Core, record: Record) -> Iterator[str]:
 
 def shown_condition(core: Core, condition: Condition) -> str:
     """Return a stored condition as the user wrote it."""
-    kind, argument = condition.kind, condition.argument
+    kind = condition.kind
+    argument = condition.argument
     if kind is ConditionKind.MAY_PLACE:
         return f"{condition.placed_name} is free or has the same content (--keep-names)"
     if kind is ConditionKind.ON:
@@ -476,7 +481,8 @@ def _pairing(core: Core, worker: Worker, record: Record) -> Pairing:
 
 
 def _condition_check(core: Core, record: Record, condition: Condition) -> Requirement:
-    subject, scheduler = shown_condition(core, condition), core.scheduler
+    subject = shown_condition(core, condition)
+    scheduler = core.scheduler
     if condition.kind.is_worker:
         workers = scheduler.workers.values()
         names = sorted(worker.name for worker in workers if condition in worker.holds)
@@ -552,7 +558,8 @@ def impossible(core: Core, record: Record) -> str:
 
 def _node_checks(core: Core, record: Record) -> list[Requirement]:
     """Return a check for each present node, the most promising first."""
-    checks, unfit = [], set()
+    checks = []
+    unfit = set()
     for worker in core.scheduler.workers.values():
         text = "; ".join(_obstacles(core, worker, record))
         way, why = _pairing(core, worker, record).choice

@@ -47,7 +47,8 @@ class Summary:
 
     async def catch_up(self, remaining: TaskList) -> None:
         """Take in the tasks that the call had followed before an update."""
-        call, later = self._call, set(remaining.keys)
+        call = self._call
+        later = set(remaining.keys)
         for label in self.jobs:
             keys = call.core.queue.labels.get(label, ())
             for record in lookup.newest_tries(call, keys):
@@ -57,10 +58,12 @@ class Summary:
 
     def watch(self) -> None:
         """Examine the machines, unless that was done a moment ago."""
-        now, version = self._call.core.now, self._call.core.members.version
+        now = self._call.core.now
+        version = self._call.core.members.version
         has_news = version != self._members_version and now < self._began_at + WATCH_S
         if has_news or now >= self._watch_at:
-            self._watch_at, self._members_version = now + WATCH_S, version
+            self._watch_at = now + WATCH_S
+            self._members_version = version
             for job in self.jobs.values():
                 job.idleness.watch()
 
@@ -103,7 +106,8 @@ class JobShares:
 
     def count(self, record: Record) -> None:
         """Add a task whose outcome is final."""
-        run, outcome = reasons.detail(record), record.state.value
+        run = reasons.detail(record)
+        outcome = record.state.value
         if record.state is State.DONE and record.delivery_error:
             outcome = "undelivered"
         self._outcomes[outcome] += 1
@@ -118,7 +122,8 @@ class JobShares:
         if self._first is None or not self._shares:
             return ""
         # A worker's clock may differ from the one that dated the add.
-        added, now = self._first.added, time.time()
+        added = self._first.added
+        now = time.time()
         has_seen_end = self._was_open and not added < self._end < now - ABSENCE_S
         seconds = max((now if has_seen_end else self._end) - added, 0.0)
         took = f"{seconds:.1f}s" if seconds < 1 else format_duration(round(seconds))

@@ -25,7 +25,8 @@ class TaskList:
         self._held: list[Record | bytes] = []
         self._table = table
         self._reader = copy(table)  # It has what unpacking needs, and one record.
-        self._reader.live, self._reader.packed = {}, {}
+        self._reader.live = {}
+        self._reader.packed = {}
         for record in records:
             self.append(record)
 
@@ -69,7 +70,8 @@ class TaskList:
 
     def add_keys(self, keys: Iterable[str]) -> TaskList:
         """Add those of some tasks that the queue has; return the list."""
-        live, packed = self._table.live, self._table.packed
+        live = self._table.live
+        packed = self._table.packed
         for key in keys:
             if key in self._table:
                 self.keys.append(key)
@@ -97,7 +99,8 @@ class TaskList:
 
     def distinct(self) -> TaskList:
         """Return a new list with the first mention of each task."""
-        unseen, indexes = set(self.keys), []
+        unseen = set(self.keys)
+        indexes = []
         for index, key in enumerate(self.keys):
             if key in unseen:
                 unseen.remove(key)

@@ -41,12 +41,14 @@ def estimate(
         if _node(record) in gaps or not fetches.fetcher_of(core, record)
     ] or running
     durations = _durations(core, runs, working)
-    tasks, longest = float(waiting + len(running) - len(working)), 0.0
+    tasks = float(waiting + len(running) - len(working))
+    longest = 0.0
     rates = dict.fromkeys(durations, 0.0)
     for record in working:
         duration = durations[_node(record)]
         rest = min(_rests(core, record, duration, now))
-        tasks, longest = tasks + min(rest / duration, 1.0), max(longest, rest)
+        tasks = tasks + min(rest / duration, 1.0)
+        longest = max(longest, rest)
         rates[_node(record)] += 1 / duration
     rate = sum(1 / max(1 / each, gaps.get(node, 0.0)) for node, each in rates.items())
     for worker in core.scheduler.workers.values():
@@ -79,7 +81,8 @@ def _durations(
     core: Core, runs: list[Detail], running: Sequence[Record]
 ) -> dict[str, float]:
     """Return the duration of a task on each node that runs one."""
-    typical, sampled = _typical(runs), [run.get("node", "") for run in runs]
+    typical = _typical(runs)
+    sampled = [run.get("node", "") for run in runs]
     expected = {
         node: core.scheduler.speeds.expected_s(running[0], node) or typical
         for node in {*sampled, *map(_node, running)}

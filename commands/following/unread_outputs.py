@@ -131,7 +131,8 @@ async def catch_up(call: Call, tasks: Iterable[str]) -> set[str]:
 
     Return the tasks for which that did not happen in time.
     """
-    core, live = call.core, call.core.queue.records.live
+    core = call.core
+    live = call.core.queue.records.live
     keys = [key for key in tasks if key in live]
     behind: set[str] = set()
     for start in range(0, len(keys), ASKED_MAX):

@@ -21,7 +21,8 @@ def seconds_until(
     """Return how long it is until a date, or until a time of day next comes."""
     import subprocess
 
-    text, zone = request["text"] or "", request["zone"]
+    text = request["text"] or ""
+    zone = request["zone"]
     environ = {name: value for name, value in site.environ.items() if name != "TZ"}
     if zone is not None:
         environ["TZ"] = zone

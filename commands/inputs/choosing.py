@@ -140,14 +140,16 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
 
     If the request has a shell, a Survey comes first.
     """
-    request, chosen_at = InputRequest(*fields), time.time()
+    request = InputRequest(*fields)
+    chosen_at = time.time()
     try:
         tree = Tree(request.directory, site.is_protected)
     except OSError as error:
         message = f"cannot read {quoted(request.directory)}: {error.strerror}"
         raise SiteUnreachable(message) from None
     plan = _plan_for(site, tree, request)
-    shared, parts = plan.shared_part(), list(plan.parts)
+    shared = plan.shared_part()
+    parts = list(plan.parts)
     code = plan.code()
     surveys = []
     if request.shell is not None:
@@ -165,8 +167,10 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
     if request.is_dry_run:
         paths = set(shared.paths).union(*(part.paths for part in parts))
         sizes = {path: tree.locate("./" + path).size for path in paths}
-        size, copies = sum(sizes.values()), plan.copies(site, sizes)
-        inputs, versions = [Inputs((), (), "")] * len(parts), {}
+        size = sum(sizes.values())
+        copies = plan.copies(site, sizes)
+        inputs = [Inputs((), (), "")] * len(parts)
+        versions = {}
     else:
         own = [part.paths for part in parts]
         snapshot, copies = plan.snapshot(site, [shared.paths, *own])
@@ -174,7 +178,8 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
         inputs = next(batches)
         skipped = [Omission(path, Reason.CHANGING, False) for path in snapshot.skipped]
         shared = shared._replace(omitted=[*shared.omitted, *skipped])
-        size, versions = snapshot.size, snapshot.versions
+        size = snapshot.size
+        versions = snapshot.versions
     yield from surveys
     yield ChosenInputs(
         tree.roots,
@@ -219,8 +224,10 @@ def _survey(
     plan: _Plan,
     code: code_variables.Code,
 ) -> Survey:
-    parts, shell = [plan.shared_part(), *plan.parts], Shell(*request.shell or ())
-    given, stores = request.variables, not request.is_dry_run
+    parts = [plan.shared_part(), *plan.parts]
+    shell = Shell(*request.shell or ())
+    given = request.variables
+    stores = not request.is_dry_run
     surveyor = Surveyor(site, tree, shell, given, _whole_paths(parts[:2]))
     survey = surveyor.survey(request.commands, code, stores)
     if request.no_send:
@@ -281,7 +288,8 @@ def _with_ties(
     environ: Mapping[str, str],
 ) -> Survey:
     """Add what the tasks refer to on this machine, and no view can show them."""
-    command, rows = request.commands[0], request.rows[:ROWS_TRIED]
+    command = request.commands[0]
+    rows = request.rows[:ROWS_TRIED]
     names = {*Shell(*request.shell or ()).referred, *code.variables, *request.variables}
     lines = [*request.commands[:ROWS_TRIED], *(environ.get(n, "") for n in names)]
     lines += [
@@ -306,7 +314,8 @@ def parse_reply(fields: Json) -> ChosenInputs:
     reply = ChosenInputs(*fields)
     reply = reply._replace(spellings=SpelledPaths(*reply.spellings))
     reply = reply._replace(copies=CopyPlan(*reply.copies))
-    shared, parts = _parse_part(reply.shared), list(map(_parse_part, reply.parts))
+    shared = _parse_part(reply.shared)
+    parts = list(map(_parse_part, reply.parts))
     return reply._replace(shared=shared, parts=parts, inputs=parse_inputs(reply.inputs))
 
 
@@ -337,7 +346,8 @@ def existing_paths(site: WorkSite, request: Json) -> Json:
     paths count anywhere, since they may be results outside the directory.
     """
     directory, paths, since = request
-    existing, before = {}, since or math.inf
+    existing = {}
+    before = since or math.inf
     with suppress(OSError):
         tree = Tree(directory, site.is_protected)
         for path in paths:
@@ -362,7 +372,9 @@ class _Plan:
         is_lean: bool = False,
     ) -> None:
         self.is_lean = is_lean  # Neither neighbours nor whole folders are sent.
-        self._request, self._tree, self._has_views = request, tree, has_views
+        self._request = request
+        self._tree = tree
+        self._has_views = has_views
         home = Shell(*request.shell or ()).variables.get("HOME") or os.path.expanduser(
             "~"
         )
@@ -462,7 +474,8 @@ class _Plan:
 
     def copies(self, site: WorkSite, sizes: Mapping[str, int]) -> CopyPlan:
         """Decide which of the chosen files, with these sizes, are copied."""
-        request, top = self._request, self._tree.top
+        request = self._request
+        top = self._tree.top
         shared = set(self._shared.paths)
         common: set[str] = set()
         if len(request.rows) > 1:
@@ -478,7 +491,8 @@ class _Plan:
         self, site: WorkSite, lists: Sequence[Sequence[str]]
     ) -> tuple[Snapshot, CopyPlan]:
         """Return what is to store some lists of chosen paths, and what it will copy."""
-        tree, runs_code = self._tree, self._shared.runs_code
+        tree = self._tree
+        runs_code = self._shared.runs_code
         reach = partial(self._selector.reach, runs_code=runs_code)
         snapshot = Snapshot(
             site.contents, tree.top, tree.followed, self.small_files, reach
@@ -487,7 +501,8 @@ class _Plan:
         if copies.in_place:
             from node.workspace.inputs_in_place import InputsInPlace
 
-            paths, has_after = set(copies.in_place), self._request.has_after
+            paths = set(copies.in_place)
+            has_after = self._request.has_after
             snapshot.in_place = InputsInPlace(
                 site.contents, site.lasting_id, paths, has_after
             )
@@ -499,7 +514,8 @@ class _Plan:
             return code_variables.Code()
         own = (path for part in self.parts for path in part.named)
         named = islice(chain(self._shared.named, own), code_variables.FILES_MAX)
-        command, nearby = self._request.commands[0], sorted(self.small_files)
+        command = self._request.commands[0]
+        nearby = sorted(self.small_files)
         first = islice(self.parts, 1)  # A named folder may have code too.
         others = set(self._shared.paths).union(*(part.paths for part in first))
         nearby += sorted(filter(looks_like_code, others - self.small_files))
@@ -557,7 +573,8 @@ class _Plan:
 
     def _mentions_by_row(self) -> Iterator[Mentions]:
         """Yield what each row names for itself, after choosing what all rows name."""
-        request, variables = self._request, self._request.known_variables()
+        request = self._request
+        variables = self._request.known_variables()
         if len(request.commands) > 1 or not request.is_map:
             for command, row in zip(request.commands, request.rows):
                 mentions = find_mentions(syntax.parse(command), variables)

@@ -25,7 +25,8 @@ class InputReading:
         request: InputRequest,
         choose: remote_work.RemoteGenerator = choosing.choose_in_batches,
     ) -> None:
-        self._call, self._node = call, node
+        self._call = call
+        self._node = node
         self._replies = remote_work.Replies(call, node, choose, request)
 
     async def survey(self) -> Survey:

@@ -68,7 +68,8 @@ def plan_copies(contents: ContentStore, files: CallFiles, copying: Copying) -> C
     """Decide. Raises OSError, with a message for the user, if the copies do not fit."""
     if copying is Copying.ALWAYS:
         return CopyPlan()
-    sizes, least = files.sizes, max(contents.copy_limit // DIVISIBLE_FILE, SMALL_BYTES)
+    sizes = files.sizes
+    least = max(contents.copy_limit // DIVISIBLE_FILE, SMALL_BYTES)
     shared = (path for path in files.common if sizes.get(path, 0) > least)
     plan = CopyPlan(divisible=sorted(p for p in shared if _is_data(files, p)))
     is_large = _is_large(contents, sum(sizes.values()))
@@ -114,7 +115,9 @@ def _may_stay(contents: ContentStore, files: CallFiles) -> set[str]:
     """Return the files that need no copy."""
     from node.delivery.writers import ProcessSurvey
 
-    sizes, limit, survey = files.sizes, contents.copy_limit, ProcessSurvey()
+    sizes = files.sizes
+    limit = contents.copy_limit
+    survey = ProcessSurvey()
     room = min(limit, free_bytes(contents.folder) // FREE_SHARE) // SMALL_FILES
     data = set()
     for path in sorted(sizes, key=lambda path: (path not in files.shared, sizes[path])):
@@ -127,7 +130,8 @@ def _may_stay(contents: ContentStore, files: CallFiles) -> set[str]:
 
 def _is_data(files: CallFiles, path: str) -> bool:
     """Return whether a file is neither code nor a part of a larger whole."""
-    full, is_shared = f"{files.top}/{path}", path in files.shared
+    full = f"{files.top}/{path}"
+    is_shared = path in files.shared
     if path in files.nearby or root_of(path):
         return False
     if sqlite_files.has_log(os.path.realpath(full) if os.path.islink(full) else full):
@@ -167,7 +171,8 @@ def _bytes_in_use(
     """Return the size of the files that the store keeps anyway, for other tasks."""
     from node.contents.versions import stamp_of, versions_of
 
-    size, needed = 0, contents.needed()
+    size = 0
+    needed = contents.needed()
     for path in nlargest(LARGE_FILES_MAX, paths, key=files.sizes.__getitem__):
         kept = (
             v

@@ -61,14 +61,18 @@ class Cutter:
         self, file: io.BufferedReader, name: str, size: int, rules: CutRules
     ) -> None:
         self.header_bytes = 0  # known once `pieces` has begun
-        self._file, self._name, self._size, self.rules = file, name, size, rules
+        self._file = file
+        self._name = name
+        self._size = size
+        self.rules = rules
         self._block_bytes = rules.block_bytes or usual_block(size)
         self._sample = file.read(READ_BYTES)
         self._count = self._lines = 0  # the lines are counted only if records need it
 
     def refusal(self) -> str:
         """Return why no task could use its piece, and what to type; or ''."""
-        name, word = quoted(self._name), shlex.quote(self._name)
+        name = quoted(self._name)
+        word = shlex.quote(self._name)
         for start, program in _UNPACKERS.items():
             if re.match(start, self._sample, re.DOTALL):
                 remedy = f"Unpack it first: {program} {word} >{word}.unpacked"
@@ -153,7 +157,8 @@ class Cutter:
 
     def warning(self) -> str:
         """After `pieces`: return a sign that the rules do not suit the file, or ''."""
-        name, rules = quoted(self._name), self.rules
+        name = quoted(self._name)
+        rules = self.rules
         if self._lines % rules.record_lines:
             return (
                 f"the last record of {name} has only {self._lines % rules.record_lines}"

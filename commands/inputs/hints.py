@@ -63,7 +63,8 @@ async def program_hint(
     call: Call, shell: Shell | None, record: Record, complaints: MissingFileErrors
 ) -> str:
     """Return a warning if a task for one machine missed a program that is here."""
-    submitter, errors = record.needs.submitter, "\n".join(complaints.lines)
+    submitter = record.needs.submitter
+    errors = "\n".join(complaints.lines)
     names = not_found_in(errors)[:WORDS_TRIED_MAX]
     if not (names and shell and submitter and submitter.is_for_one_machine):
         return ""
@@ -119,7 +120,8 @@ async def failure_hint(
 
 async def parent_hint(call: Call, record: Record) -> str:
     """Explain a failure without a full view in a subdirectory of a project."""
-    submitter, run = record.needs.submitter, record.runs.get(record.telling_run() or "")
+    submitter = record.needs.submitter
+    run = record.runs.get(record.telling_run() or "")
     if submitter is None or run is None or not record.needs.file(DIRECTORY_NAME):
         return ""
     try:

@@ -28,7 +28,9 @@ class History:
     """
 
     def __init__(self, call: Call, node: str, reply: ChosenInputs) -> None:
-        self._call, self._node, self._reply = call, node, reply
+        self._call = call
+        self._node = node
+        self._reply = reply
         self._compared: dict[tuple[str, str], bool] = {}  # by path and version
         self._manifests: dict[str, Versions | None] = {}  # by digest
         self._changed: dict[Layer, list[str]] = {}
@@ -51,7 +53,8 @@ class History:
         if the task's inputs are no longer stored.
         """
         sizes = {file.digest: file.size for file in record.needs.files}
-        layers, sent = layers_of(record.needs), []
+        layers = layers_of(record.needs)
+        sent = []
         changed = []
         for layer in layers:
             versions = await self._read(layer.manifest, sizes[layer.manifest], "", True)
@@ -98,7 +101,8 @@ class History:
     ) -> Versions | None:
         if digest not in self._manifests:
             role = self._call.role
-            originals, outline = role.store.contents.originals, None
+            originals = role.store.contents.originals
+            outline = None
             if digest in originals.sizes:
                 with suppress(OSError):
                     outline = await self._call.in_thread(originals.outline, digest)

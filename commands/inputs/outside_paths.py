@@ -87,7 +87,8 @@ def _implied_by(text: str, is_shell: bool) -> _Implied:
 
 @once_per_text
 def _search(file: str, code: str) -> _InCode:
-    is_shell, code = is_shell_code(file, code), _COMMENT.sub("", code)
+    is_shell = is_shell_code(file, code)
+    code = _COMMENT.sub("", code)
     return _InCode(
         _implied_by(code, is_shell),
         list(dict.fromkeys(_UP.findall(code))),
@@ -100,8 +101,10 @@ class OutsidePaths:
     """Collects them for the commands of one call. `home` is what ~ stands for."""
 
     def __init__(self, tree: Tree, home: str, commands: Iterable[str]) -> None:
-        self._tree, self._home = tree, home.rstrip("/")
-        self._above, self._is_certain = "", False
+        self._tree = tree
+        self._home = home.rstrip("/")
+        self._above = ""
+        self._is_certain = False
         self._home_as = ""  # how the home directory is spelled, if it is
         self._paths: dict[str, None] = {}
         self.in_code: dict[str, None] = {}  # absolute ones that the line does not name
@@ -127,7 +130,8 @@ class OutsidePaths:
 
     def add_mention(self, mention: Mention) -> None:
         """Take in a word of the line, or a name in a list that it reads."""
-        path, is_guess = mention.path, mention.extent is Extent.GUESS
+        path = mention.path
+        is_guess = mention.extent is Extent.GUESS
         if len(path) > PATH_CHARS_MAX or "\0" in path:
             return
         if path.startswith("~/") or (path == "~" and not is_guess):
@@ -161,7 +165,8 @@ class OutsidePaths:
         """After the line and its code: take in what git would use, if they run it."""
         if not self._runs_git:
             return
-        top, project = self._tree.top, project_above(self._tree.top)
+        top = self._tree.top
+        project = project_above(self._tree.top)
         if project:
             self._add_above(os.path.relpath(f"{project}/.git", top), is_certain=False)
         for name in environ.keys() & {"GIT_DIR", "GIT_WORK_TREE"}:
@@ -188,7 +193,8 @@ class OutsidePaths:
 
     def _add_above(self, path: str, is_certain: bool) -> None:
         if not self._above or is_certain > self._is_certain:
-            self._above, self._is_certain = path, is_certain
+            self._above = path
+            self._is_certain = is_certain
 
     def _exists_above(self, path: str) -> bool:
         """Return whether the first name after the dots is there."""

@@ -73,7 +73,8 @@ class SpellingCollector:
     """Makes the SpelledPaths of a call. `home` is what ~ stands for."""
 
     def __init__(self, tree: Tree, home: str) -> None:
-        self._tree, self._home = tree, home.rstrip("/")
+        self._tree = tree
+        self._home = home.rstrip("/")
         self._shared: list[str] = []
         self._by_row: list[Sequence[str]] = []
 
@@ -161,7 +162,8 @@ class _Looks:
 
     def __init__(self, state: str) -> None:
         self.cut_short: list[str] = []  # spellings with too many files
-        self._state, self._left = state, WALKED_MAX
+        self._state = state
+        self._left = WALKED_MAX
 
     def at(self, spelling: str) -> dict[str, os.stat_result]:
         found = {}
@@ -218,7 +220,8 @@ def changed_outside(site: WorkSite, request: Json) -> Json:
     """
     spellings, adds, delivered = request
     results = set(delivered)
-    looks, changes = _Looks(site.state), []
+    looks = _Looks(site.state)
+    changes = []
     now = {spelling: looks.at(spelling) for spelling in spellings}
     for listed_us in adds:
         noted: NamesByFolder = {}

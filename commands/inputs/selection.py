@@ -69,7 +69,9 @@ class Selector:
     ) -> None:
         self._sends_folders = sends_folders
         self.unsent_folders: set[str] = set()  # otherwise: those that were named
-        self.tree, self._privacy, self._home = tree, privacy, home
+        self.tree = tree
+        self._privacy = privacy
+        self._home = home
         lines = "\n".join(commands)
         self._shell_options = [option for option in SHELL_OPTIONS if option in lines]
         self._tests_for_links = bool(_LINK_TEST.search(lines))
@@ -132,7 +134,8 @@ class Selector:
             return
         start = self.tree.top
         if (name + "/").startswith("~/"):
-            start, name = self._home, "." + name[1:]
+            start = self._home
+            name = "." + name[1:]
         path = os.path.join(glob.escape(start) if is_pattern else start, name)
         for each in glob.glob(path) if is_pattern else [path]:
             self._privacy.allow(each, is_sent)
@@ -288,8 +291,10 @@ class Selector:
 
     def _walk(self, choice: FileChoice, start: Location, is_limited: bool) -> None:
         """Add a directory with all that is in it, and what its links point to."""
-        pending, seen = deque([start]), set()
-        size, files = 0, []
+        pending = deque([start])
+        seen = set()
+        size = 0
+        files = []
         while pending:
             location = pending.popleft()
             choice.add(location.via)

@@ -31,14 +31,17 @@ FOREVER_NS = 2**63 - 1
 
 def visible_spans(queue: Queue, caller: str) -> set[Span]:
     """Return the times as of which unfinished tasks see the files of a submitter."""
-    records, spans = queue.records.live.values(), set()
+    records = queue.records.live.values()
+    spans = set()
     unstarted = Counter(record.label for record in records if not record.runs)
     for record in records:
-        submitter, label = record.needs.submitter, record.label
+        submitter = record.needs.submitter
+        label = record.label
         if submitter and submitter.node == caller and record.needs.file(DIRECTORY_NAME):
             start_ns = end_ns = submitter.listed_us * 1000
             if submitter.is_nested:  # It has its parent's time, which no record tells.
-                start_ns, end_ns = 0, FOREVER_NS
+                start_ns = 0
+                end_ns = FOREVER_NS
             elif record.needs.queue_conditions:  # It sees what its job's runs find.
                 has_begun = unstarted[label] < len(queue.labels.get(label, ()))
                 added_ns = max(start_ns, int(record.added * 1e9))
@@ -49,7 +52,8 @@ def visible_spans(queue: Queue, caller: str) -> set[Span]:
 
 async def sweep(control: CallContext, node: str) -> bool:
     """Sweep this comrade or one of its ghosts; return whether anything stays."""
-    ask, core = control.role.streams.ask, cast("Core", control.role.core)
+    ask = control.role.streams.ask
+    core = cast("Core", control.role.core)
     answer = await ask(node, Service.KEPT, ANSWER_S)
     if answer.get("has_any"):
         found = visible_spans(core.queue, answer["lasting_id"])
@@ -81,8 +85,10 @@ class VersionSweeps:
             spawn(self._watch(node))
 
     async def _watch(self, node: str) -> None:
-        control, rest_s = self._control, REST_S
-        loop, queue = control.role.loop, control.role.core.queue
+        control = self._control
+        rest_s = REST_S
+        loop = control.role.loop
+        queue = control.role.core.queue
         try:
             while True:
                 await loop.sleep(rest_s)

@@ -37,7 +37,8 @@ async def drain(call: Call) -> int:
 
 async def _wait_until_idle(call: Call, node_id: str, timeout: float) -> int:
     core = call.core
-    deadline, busy_at = core.now + timeout, core.now
+    deadline = core.now + timeout
+    busy_at = core.now
     while True:
         running = _count_runs(core, node_id)
         if running:

@@ -43,7 +43,8 @@ async def identity(call: Call) -> None:
         await call.print_all([json.dumps(await _viewless_logins(call)) + "\n"])
         return
     await call.role.task_files.has_mounted()
-    offer, config = call.core.executor.offer, call.role.config
+    offer = call.core.executor.offer
+    config = call.role.config
     own = NodeIdentity(
         id=call.core.me.node_id,
         name=offer["name"],

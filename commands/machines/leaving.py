@@ -24,7 +24,8 @@ async def take_over(call: Call) -> None:
 
     If that is impossible, they work on as before.
     """
-    core, nodes = call.core, call.args
+    core = call.core
+    nodes = call.args
     if call.ghost and core.me.node_id in nodes:
         raise Refused("this machine works through it. Type this on another comrade")
     if core.me.node_id in nodes or call.ghost in nodes:
@@ -52,7 +53,8 @@ async def _undrain(call: Call, node: str) -> None:
 async def _refuse_if_it_is_a_home(call: Call, node: str) -> None:
     """Tasks that were added there may need its files, and their results go there."""
     core = call.core
-    machine, records = core.members.facts_of(node)["lasting_id"], core.queue.records
+    machine = core.members.facts_of(node)["lasting_id"]
+    records = core.queue.records
     away = filter(None, map(records.get, core.deliveries.away))
     own = [
         record
@@ -70,7 +72,8 @@ async def _refuse_if_it_is_a_home(call: Call, node: str) -> None:
 async def _settle(call: Call, node: str) -> None:
     """Wait until it runs nothing, and has passed on all that it knows."""
     core = call.core
-    deadline, busy_at = core.now + WAIT_S, core.now
+    deadline = core.now + WAIT_S
+    busy_at = core.now
     while core.now < busy_at + QUIET_S:
         if core.now > deadline:
             raise Refused("it has not handed its tasks over. See: leoronic_doctor")
@@ -83,7 +86,8 @@ async def _settle(call: Call, node: str) -> None:
 
 async def _copy(call: Call, node: str) -> None:
     """Fetch the contents that matter, unless another comrade has them on its disk."""
-    core, role = call.core, call.role
+    core = call.core
+    role = call.role
     needed = core.needed_contents()
     wanted: dict[Content, bool] = {}  # whether it is an input
     for key in [*core.queue.records.live, *core.queue.records.packed]:
@@ -126,7 +130,8 @@ def _irreplaceable(record: Record, needed: set[str]) -> Iterator[tuple[Content, 
 async def forget(call: Call) -> None:
     """leoronic_forget NODE: have all comrades drop a lost node. NODE may be an id."""
     _, (word,) = call.parse(1, 1)
-    core, members = call.core, call.core.members
+    core = call.core
+    members = call.core.members
     named = [word] if word in members.members else nodes_called(core, word)
     lost = [each for each in named if node_state(core, each) in ("lost", "suspect")]
     if named and not lost:

@@ -40,7 +40,8 @@ async def ask_nodes(
 async def task_memory(call: Call) -> dict[str, int]:
     """Return the bytes that running tasks use now, by id, as far as nodes answer."""
     members = call.core.members
-    ids, busy = {}, []
+    ids = {}
+    busy = []
     for writer, runs in call.core.scheduler.runs.items():
         if runs and writer in members.present and writer not in members.missed:
             busy.append(members.present[writer])

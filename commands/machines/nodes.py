@@ -123,7 +123,8 @@ def table(
     """
     rows = list(node_rows(core).values())
     cells = [_cells(row, is_brief=bool(width)) for row in rows]
-    layout, at = TextTable(HEADINGS, cells, width, ELASTIC), HEADINGS.index("NAME")
+    layout = TextTable(HEADINGS, cells, width, ELASTIC)
+    at = HEADINGS.index("NAME")
     names = ShortNames(each[at] for each in cells)
     for each in cells if width else ():
         each[at] = names.fit(each[at], layout.room_under("NAME"))
@@ -145,9 +146,11 @@ def table(
 
 
 def _cells(row: NodeRow, is_brief: bool) -> list[str]:
-    name, clairvoyant = row["name"], row["clairvoyant"] or ""
+    name = row["name"]
+    clairvoyant = row["clairvoyant"] or ""
     if is_brief:  # Nodes that share a name are called name@address, which is too wide.
-        name, clairvoyant = name.partition("@")[0], clairvoyant.partition("@")[0]
+        name = name.partition("@")[0]
+        clairvoyant = clairvoyant.partition("@")[0]
     role = f"{row['role']} of {clairvoyant}" if clairvoyant else row["role"]
     cores = f"{row['cores_free']}/{row['cores']}"
     free = [format_size(row["memory_free"]), format_size(row["disk_free"])]
@@ -162,7 +165,8 @@ def node_rows(core: Core, ghost: str = "") -> dict[str, NodeRow]:
 
     Speeds are relative to the ghost that the caller is at, or else to this node.
     """
-    everyone, names = core.members.everyone(), core.members.names()
+    everyone = core.members.everyone()
+    names = core.members.names()
     addresses = in_order({facts["address"] for facts in everyone.values()})
     ids = sorted(everyone, key=lambda i: addresses.index(everyone[i]["address"]))
     speeds = _speeds(core, ghost or core.me.writer)
@@ -171,7 +175,8 @@ def node_rows(core: Core, ghost: str = "") -> dict[str, NodeRow]:
 
 def _speeds(core: Core, own_writer: str) -> dict[str, float]:
     """Return the speeds of the present nodes by id, to three significant digits."""
-    workers, speed_of = core.scheduler.workers, core.scheduler.speed_of
+    workers = core.scheduler.workers
+    speed_of = core.scheduler.speed_of
     if own_writer not in workers:
         return {}
     unit = speed_of(workers[own_writer], core.now)
@@ -188,7 +193,9 @@ def _node_row(
     if worker is not None:
         cores, memory, disk = worker.free()
     else:  # It is lost: show what it reported last.
-        cores, memory, disk = facts["cores"], facts["memory"], facts["free_disk"]
+        cores = facts["cores"]
+        memory = facts["memory"]
+        disk = facts["free_disk"]
         if facts["free_memory"] is not None:
             memory = min(memory, facts["free_memory"])
     is_ghost = members.is_ghost(node_id)

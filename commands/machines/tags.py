@@ -22,7 +22,8 @@ async def add_tag(call: Call) -> None:
 
 async def del_tag(call: Call) -> None:
     """leoronic_del_tag TAG...: remove tags from this node."""
-    executor, tags = call.core.executor, _parse_tags(call)
+    executor = call.core.executor
+    tags = _parse_tags(call)
     unknown = [tag for tag in tags if tag not in executor.given_tags]
     executor.tag((), tags)
     await call.wait_for_room()

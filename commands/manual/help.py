@@ -270,7 +270,8 @@ def _roff_prose(text: str) -> str:
 
 def _answer(args: Sequence[str]) -> str:
     known = public_verbs()
-    option, rest = "".join(args[:1]), list(args[1:])
+    option = "".join(args[:1])
+    rest = list(args[1:])
     if option == "--complete":
         expected = completion.expectation(known, rest)
         lines = completion.matching(expected.words, expected.start)

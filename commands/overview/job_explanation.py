@@ -91,9 +91,11 @@ async def _failed(call: Call, sample: list[Record], count: int) -> list[str]:
         await call.checkpoint()
     lines = []
     for group in sorted(groups.values(), key=len, reverse=True)[:GROUPS_SHOWN]:
-        first, count = causes.example_of(group), count - len(group)
+        first = causes.example_of(group)
+        count = count - len(group)
         lines.append(f"{len(group)} failed{_where(group)}{_example(first, len(group))}")
-        why, code = reasons.reason(call.core, first), reasons.detail(first).get("exit")
+        why = reasons.reason(call.core, first)
+        code = reasons.detail(first).get("exit")
         why = f"exit {code}: {why}" if code and reasons.cause(first) else why
         why += reasons.memory_advice(first)
         lines.append(cut(GAP + printable(why), 2 * call.width))
@@ -103,7 +105,8 @@ async def _failed(call: Call, sample: list[Record], count: int) -> list[str]:
 
 
 async def _waiting(call: Call, tasks: TaskList) -> list[str]:
-    core, count = call.core, len(tasks)
+    core = call.core
+    count = len(tasks)
     known: dict[object, str] = {}  # reasons, by all that they depend on
     groups: dict[str, list[Record]] = {}
     for record in tasks:
@@ -119,7 +122,8 @@ async def _waiting(call: Call, tasks: TaskList) -> list[str]:
     shown = sorted(groups.values(), key=len, reverse=True)[:GROUPS_SHOWN]
     lines = []
     for group in shown:
-        first, count = group[0], count - len(group)
+        first = group[0]
+        count = count - len(group)
         lines.append(f"{len(group)} waiting{_example(first, len(group))}")
         details = list(reasons.explanation(core, first, is_plain=True))
         fetchers = fetches.fetchers_for(core, [first])

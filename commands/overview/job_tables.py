@@ -85,7 +85,8 @@ async def job_rows(
 
 
 def _active_row(call: Call, tally: Tally, first: Record) -> JobRow:
-    now, notes = time.time(), []
+    now = time.time()
+    notes = []
     left = time_left(call, tally, now)
     keys = tally.keys[State.RUNNING] + tally.keys[State.WAITING][:EXAMINED_MAX]
     tasks = filter(None, map(call.core.queue.records.live.get, keys))
@@ -98,7 +99,8 @@ def _active_row(call: Call, tally: Tally, first: Record) -> JobRow:
         notes += ["waiting: " + reason] if reason else []
     if tally.count(State.FAILED):
         notes.append(": ".join(_failures(call, tally)))
-    name, done = first.label.name, f"{tally.count(State.DONE)}/{tally.total}"
+    name = first.label.name
+    done = f"{tally.count(State.DONE)}/{tally.total}"
     if not name:
         name = f"({first.command if tally.total == 1 else counted(tally.total)})"
         done = "-"
@@ -140,7 +142,8 @@ def ago(moment: float) -> str:
 
 
 def _source(record: Record) -> dict[str, str]:
-    user, directory = record.owner.partition("@")[0], record.home.directory
+    user = record.owner.partition("@")[0]
+    directory = record.home.directory
     home = "/root" if user == "root" else "/home/" + user
     if (directory + "/").startswith(home + "/"):
         directory = "~" + directory[len(home) :]
@@ -179,7 +182,8 @@ def job_lines(call: Call, rows: list[JobRow], width: int, room: int) -> list[str
     for heading, size in _widths(columns, width).items():
         columns[heading] = _fitted(call, heading, columns[heading], size)
     heading, *texts = table_lines(headings, list(zip(*columns.values())), width)
-    lines, spare = [heading], max(room - 1 - len(rows), 0)
+    lines = [heading]
+    spare = max(room - 1 - len(rows), 0)
     for text, row in zip(texts, rows):
         notes = [cut(GAP + printable(note), width) for note in row.notes[:spare]]
         lines += [text, *notes]

@@ -27,7 +27,8 @@ class MachineTable:
     """The nodes at one moment, with the absent ones last."""
 
     def __init__(self, core: Core, width: int) -> None:
-        self._core, self._width = core, width
+        self._core = core
+        self._width = width
         rows = node_rows(core).items()
         self._rows = dict(sorted(rows, key=lambda item: item[1]["state"] in ABSENT))
         workers = filter(fetches.is_fetching, core.scheduler.workers.values())
@@ -91,9 +92,11 @@ class MachineTable:
         return lines if len(lines) <= room else self._grid(list(states.values()), room)
 
     def _grid(self, states: list[str], room: int) -> list[str]:
-        rows, room = list(self._rows.values()), max(room, 1)
+        rows = list(self._rows.values())
+        room = max(room, 1)
         names = [printable(row["name"]) for row in rows]
-        state_size, width = max(map(len, states)), self._width + len(GAP)
+        state_size = max(map(len, states))
+        width = self._width + len(GAP)
         around = len(" ") + state_size + len(GAP)
         size = min(max(map(width_of, names)), NAME_COLUMNS_MAX)
         while size > NAME_COLUMNS_MIN and width // (size + around) * room < len(rows):

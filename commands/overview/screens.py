@@ -40,7 +40,8 @@ class Screen:
     """Blocks of lines with a blank line between them, up to some height."""
 
     def __init__(self, first: str, height: int) -> None:
-        self.lines, self._height = [first], height
+        self.lines = [first]
+        self._height = height
 
     @property
     def room(self) -> int:
@@ -61,7 +62,8 @@ async def jobs_screen(call: Call, is_complete: bool) -> list[str]:
     warning = ""
     if undelivered:
         what = f"The results of {counted(undelivered)} were not delivered"
-        warning, height = what + ". See: leoronic_doctor", height - 1
+        warning = what + ". See: leoronic_doctor"
+        height = height - 1
     screen, machines = await _begin(call, active, call.width, height, has_safety=True)
     screen.add(machines.grid(screen.room))
     most = ANY_NUMBER if is_complete else FINISHED_IN_JOBS
@@ -76,7 +78,8 @@ class LiveScreen:
     """Draws the frames of leoronic_top. It counts again only after a change."""
 
     def __init__(self, call: Call) -> None:
-        self._call, self._version = call, -1
+        self._call = call
+        self._version = -1
         self._census: tuple[list[Tally], list[Tally]] = ([], [])
 
     async def frame(
@@ -147,10 +150,12 @@ def _task_lines(
     if not running or room < min(len(running) + 1, TABLE_LINES_MIN):
         return []
     count = len(running) if len(running) < room else room - 2
-    rows, now = [], time.time()
+    rows = []
+    now = time.time()
     shown = sorted(running[:count])
     for record in shown:
-        run, size = reasons.detail(record), memory.get(record.shown)
+        run = reasons.detail(record)
+        size = memory.get(record.shown)
         name = lookup.short_title(record.label.name, record.value)
         use = f"uses {format_size(size)}" if size else ""
         fetcher = fetches.fetcher_of(call.core, record)

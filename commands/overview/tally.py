@@ -90,7 +90,8 @@ async def count_safe(call: Call, tally: Tally) -> int:
     from cluster.departure import without_dependents  # An idle node does without it.
 
     keys = tally.keys[State.RUNNING] + tally.keys[State.WAITING]
-    count, live = tally.total, call.core.queue.records.live
+    count = tally.total
+    live = call.core.queue.records.live
     for start in range(0, len(keys), SAFETY_BATCH):
         batch = list(filter(None, map(live.get, keys[start : start + SAFETY_BATCH])))
         count -= len(batch) - call.core.safe_count(without_dependents(call.core, batch))

@@ -174,7 +174,8 @@ async def results(call: Call) -> None:
     was void. The state "lost" means that the task runs again. When the caller
     leaves, the job NAME is stopped.
     """
-    core, name = call.core, "".join(call.parse(0, 1)[1])
+    core = call.core
+    name = "".join(call.parse(0, 1)[1])
     awaited: dict[str, Record] = {}
     call.reword = in_pools_terms
     try:

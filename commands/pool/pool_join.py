@@ -38,7 +38,8 @@ async def pool_accept(call: Call) -> None:
     Prints this node's id, which the worker gives to leoronic_pool_join.
     """
     _, (task,) = call.parse(1, 1)
-    handlers, service = call.role.streams.handlers, pool_service(task)
+    handlers = call.role.streams.handlers
+    service = pool_service(task)
     arrival: LoopFuture[Stream] = LoopFuture()
 
     async def on_worker(stream: Stream) -> None:
@@ -87,8 +88,11 @@ class Splice:
         is_void: Callable[[], bool] = bool,
         on_break: Callable[[], None] = lambda: None,
     ) -> None:
-        self._loop, self._socket, self._stream = loop, sock, stream
-        self._is_void, self._on_break = is_void, on_break
+        self._loop = loop
+        self._socket = sock
+        self._stream = stream
+        self._is_void = is_void
+        self._on_break = on_break
         self._has_received = False
         self._unsent = memoryview(JOINED)  # to the socket
         self._may_read = True  # the stream has taken all that was read from the socket

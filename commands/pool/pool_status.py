@@ -53,12 +53,15 @@ async def pool_status(call: Call) -> None:
     Prints one line of JSON. With a NAME, it prints another whenever something has
     changed, with only the tasks that have.
     """
-    core, names = call.core, call.parse(0, ANY_NUMBER)[1]
+    core = call.core
+    names = call.parse(0, ANY_NUMBER)[1]
     told: dict[str, TaskStatusRow] = {}  # by key
-    told_nodes, ended = None, _last_end(core, names)
+    told_nodes = None
+    ended = _last_end(core, names)
     while True:
         versions = core.queue.version, core.members.version
-        by_id, tasks = _nodes(core), list(_changes(core, names, told))
+        by_id = _nodes(core)
+        tasks = list(_changes(core, names, told))
         nodes = list(by_id.values())
         home = by_id.get(call.ghost or core.me.node_id, {}).get("name", "")
         if tasks or nodes != told_nodes:
@@ -111,7 +114,8 @@ def _changes(
     core: Core, names: list[str], told: dict[str, TaskStatusRow]
 ) -> Iterator[dict[str, object]]:
     """Yield the tasks whose status differs from `told`, and update that."""
-    queue, waiting = core.queue, 0
+    queue = core.queue
+    waiting = 0
     rivals = [r for r in core.scheduler.next_in_line() if r.label.name not in names]
     labels = [label for name in names for label in queue.jobs.get(name, ())]
     for key in (key for label in labels for key in queue.labels[label]):
@@ -134,14 +138,18 @@ def _status(
     is_lost = any(run.phase not in (*LIVING, Phase.ENDED) for run in runs)
     workers = (core.scheduler.workers.get(r.worker) for r in runs if r.phase in LIVING)
     worker = next(filter(None, workers), None)
-    rival, must_leave, is_paused = None, False, False
+    rival = None
+    must_leave = False
+    is_paused = False
     if worker is not None:
         pairings = (Pairing(core.scheduler, worker, task, core.now) for task in rivals)
         able = (pairing for pairing in pairings if pairing.passes((*FIT, *HISTORY)))
         rival = max((pairing.needs.priority for pairing in able), default=None)
-        must_leave, is_paused = not worker.is_open, bool(worker.paused)
+        must_leave = not worker.is_open
+        is_paused = bool(worker.paused)
     obstacle = _obstacle(core, record) if explains else ""
-    name, state = record.name, record.state.value
+    name = record.name
+    state = record.state.value
     evidence = next((run.evidence for run in runs if run.evidence.reason), NO_EVIDENCE)
     void = (evidence.reason, evidence.missed) if evidence.reason else None
     is_resting = worker is not None and not record.runs.keys().isdisjoint(

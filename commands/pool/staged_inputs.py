@@ -33,7 +33,8 @@ from records.submitter import MISSES_MAX
 
 def store_staged(site: WorkSite, fields: Json) -> Iterator[Json]:
     """A remote generator: answer an InputRequest with a Survey, then ChosenInputs."""
-    request, chosen_at = InputRequest(*fields), time.time()
+    request = InputRequest(*fields)
+    chosen_at = time.time()
     try:
         tree = Tree(request.directory, site.is_protected)
         with open(f"{request.staged}/{DESCRIPTION}", "rb") as file:
@@ -48,7 +49,8 @@ def store_staged(site: WorkSite, fields: Json) -> Iterator[Json]:
     snapshot = Snapshot(site.contents, tree.top, tree.followed)
     snapshot.sources = sources
     inputs = snapshot.take(sorted(sources), [()])
-    shared, own = InputPart((), request.sends, (), None), InputPart((), (), (), None)
+    shared = InputPart((), request.sends, (), None)
+    own = InputPart((), (), (), None)
     yield survey
     indexes = [0] * len(request.rows)
     yield ChosenInputs(
@@ -62,7 +64,8 @@ def _sources(tree: Tree, copies: str) -> dict[str, str]:
     pending = [("", copies)]
     for directory, folder in pending:
         for copy in list(os.scandir(folder)):
-            path, is_original = join(directory, copy.name), False
+            path = join(directory, copy.name)
+            is_original = False
             with suppress(Outside):
                 found = tree.locate("./" + path)
                 if found.is_directory if copy.is_dir() else found.is_file:

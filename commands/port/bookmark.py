@@ -72,7 +72,8 @@ class Bookmark:
 
     def ends_as(self, ending: str, facts: Callable[[], Mapping[str, object]]) -> None:
         """Say which function takes over after a restart, and with which arguments."""
-        self._ending, self._facts = ending, facts
+        self._ending = ending
+        self._facts = facts
 
     @property
     def is_tied(self) -> bool:
@@ -88,5 +89,6 @@ class Bookmark:
 
     def take_start(self) -> WaitPosition:
         """Return where to begin. That concerns only the first wait of a call."""
-        start, self.start = self.start, WaitPosition()
+        start = self.start
+        self.start = WaitPosition()
         return start

@@ -99,7 +99,8 @@ class Call:
         self.bookmark = Bookmark()
         self.reword: Callable[[str], str] = str  # for its messages; '' drops one
         self._respeller = self.caller.respeller
-        self._outbox, self._detach = channel.outbox, channel.detach
+        self._outbox = channel.outbox
+        self._detach = channel.detach
         self._is_progress_shown = False
         self._is_mid_line = False  # raw output has not ended with a newline
 
@@ -160,7 +161,8 @@ class Call:
 
     def is_news(self, fact: str) -> bool:
         """Return whether the caller's shell has yet to be told a fact, and note it."""
-        told, key = self.control.told, (self.ghost, self.caller.shell, fact)
+        told = self.control.told
+        key = (self.ghost, self.caller.shell, fact)
         if key in told and self.caller.shell:
             return False
         told[key] = None
@@ -262,7 +264,8 @@ class Call:
     @property
     def owner(self) -> str:
         """The caller as USER@NODE. Only a node's own account can read its token."""
-        members, node_id = self.core.members, self.ghost or self.core.me.node_id
+        members = self.core.members
+        node_id = self.ghost or self.core.me.node_id
         return f"{members.facts_of(node_id)['user']}@{members.shown_name(node_id)}"
 
     @property

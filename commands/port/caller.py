@@ -96,7 +96,8 @@ class Caller:
                 if words[1:]
                 else ClientGeneration.FIRST_RELEASE
             )
-        self._outbox, self._inbox = outbox, inbox
+        self._outbox = outbox
+        self._inbox = inbox
 
     def is_terminal(self, descriptor: int) -> bool:
         """Say whether stdin (0), stdout (1) or stderr (2) is a terminal."""
@@ -135,7 +136,8 @@ class Caller:
 
     async def has_variable(self, name: str) -> bool:
         """Say whether a shell variable is set and not empty, however long it is."""
-        reply, size = self._ask("V", name, "$" + name), 0
+        reply = self._ask("V", name, "$" + name)
+        size = 0
         with suppress(CallerUnable):
             chunk = await reply.read()
             while chunk:
@@ -206,7 +208,9 @@ class Reply:
     """The bytes that a client sends in reply to one question."""
 
     def __init__(self, inbox: Inbox, mark: bytes, subject: str) -> None:
-        self._inbox, self._mark, self._subject = inbox, mark, subject
+        self._inbox = inbox
+        self._mark = mark
+        self._subject = subject
         self._held = b""  # the last bytes received, which may be the start of the mark
         self._status: bytes | None = None
 
@@ -221,7 +225,8 @@ class Reply:
                 self._held = mark + status
             else:
                 keep = len(self._mark) - 1
-                chunk, self._held = received[:-keep], received[-keep:]
+                chunk = received[:-keep]
+                self._held = received[-keep:]
             if chunk:
                 return chunk
         if self._status == NOT_AVAILABLE:

@@ -64,7 +64,8 @@ class UnsentAnswer:
             self._encoded += data
 
     def _encode_block(self) -> None:
-        block, kind = self._block, self._block_kind
+        block = self._block
+        kind = self._block_kind
         if not block:
             return
         if len(block) <= LINE_BYTES_MAX and PLAIN_LINES.fullmatch(block):
@@ -115,7 +116,8 @@ class WholeParts:
 
     def feed(self, data: bytes) -> bytes:
         """Take the next bytes, and return the parts that they complete."""
-        held, end = self._held, 0
+        held = self._held
+        end = 0
         held += data
         head = PART_HEAD.match(held)
         while head and head.end() + int(head[1] or 0) <= len(held):
@@ -159,7 +161,8 @@ class Inbox:
         while not self._data:
             self._reader = LoopFuture()
             await self._reader
-        was_full, data = self.is_full, bytes(self._data)
+        was_full = self.is_full
+        data = bytes(self._data)
         self._data.clear()
         if was_full:
             self.on_room()

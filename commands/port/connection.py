@@ -27,13 +27,16 @@ class Connection:
     def __init__(
         self, context: CallContext, token: bytes, dispatch: Dispatch, channel: Channel
     ) -> None:
-        self.outbox, self.inbox = channel.outbox, channel.inbox
+        self.outbox = channel.outbox
+        self.inbox = channel.inbox
         self.has_token = False
         self.is_leaving = False  # its ghost is about to restart
         self.call: Call | None = None  # None until the request is complete
         self.header: list[str] = []
-        self._context, self._token = context, token + b"\0"
-        self._dispatch, self._channel = dispatch, channel
+        self._context = context
+        self._token = token + b"\0"
+        self._dispatch = dispatch
+        self._channel = channel
         self._received = bytearray()
         self._fields_received = 0
         self._fields_expected: int | None = None

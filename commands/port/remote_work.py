@@ -64,10 +64,8 @@ class SiteUnreachable(Refused):
 def _site_of(role: Role) -> WorkSite:
     config = role.config
     protected = Protected(config.program, config.home, cookie_places(config))
-    environ, offer = (
-        _task_environ(config.home, config.program),
-        role.core.executor.offer,
-    )
+    environ = _task_environ(config.home, config.program)
+    offer = role.core.executor.offer
     who = offer["lasting_id"], offer["system"], offer["site"], config.home, config.view
 
     def parent_at(root: str) -> ParentTask | None:
@@ -148,7 +146,8 @@ class Replies:
     def __init__(
         self, call: Call, node: str, function: RemoteGenerator, request: Json
     ) -> None:
-        self._call, self._received = call, bytearray()
+        self._call = call
+        self._received = bytearray()
         self._arrival: LoopFuture[None] = LoopFuture()
         self._end: Exception | None = None  # why nothing more will arrive
         self._is_closed = False
@@ -213,7 +212,8 @@ async def fetch(call: Call, node: str, files: Iterable[File]) -> None:
     """Copy contents that a remote function has stored on another node to this one."""
     copied = (file for file in files if not is_in_place(file.digest))
     distinct = {file.digest: file for file in copied} if node else {}
-    total, done = sum(file.size for file in distinct.values()), 0
+    total = sum(file.size for file in distinct.values())
+    done = 0
     for file in distinct.values():
         call.progress(f"sending the input files: {amount(done)} of {amount(total)}")
         if await call.role.files.find(file.digest, file.size, node, True) is None:

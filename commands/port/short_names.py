@@ -44,7 +44,8 @@ def _around(name: str, places: Sequence[int], size: int) -> str:
     def gap(text: str) -> str:
         return text if len(text) <= len(GAP_MARK) else GAP_MARK
 
-    short, end = "", 0
+    short = ""
+    end = 0
     for place in places:
         start = max(min(place - size // 2, len(name) - size), 0)
         short += gap(name[end:start]) + name[max(start, end) : start + size]
@@ -59,7 +60,8 @@ def is_shown_as(name: str, word: str) -> bool:
         return name == word
     # A dot beside a mark may belong to either side, so it is not compared.
     first, *middle, last = word.split(GAP_MARK)
-    last, position = last.lstrip("."), len(first)
+    last = last.lstrip(".")
+    position = len(first)
     for part in (each.lstrip(".") for each in middle):
         position = name.find(part, position)
         if position < 0:

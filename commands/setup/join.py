@@ -47,7 +47,9 @@ def join(arguments: Sequence[str]) -> int:
     """
     request = visits.parse(arguments, ["ghost", "install", "fix", "set="], USAGE)
     plan = _plan_for(request)
-    joiner, code, reports = Joiner(request), 0, {}
+    joiner = Joiner(request)
+    code = 0
+    reports = {}
     for host in request.hosts or _hosts_to_fix():
         try:
             report = joiner.add(host, plan)
@@ -183,7 +185,8 @@ def _describe(
     """Say in one line what each machine can do; for the `advised`, also the fix."""
     if not reports:
         return
-    own, rows = client.identity(), client.present_nodes()
+    own = client.identity()
+    rows = client.present_nodes()
     for host, report in reports.items():
         node = report.node
         why = node["no_view"]

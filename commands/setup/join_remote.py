@@ -95,7 +95,8 @@ def _join(invitation: Invitation, plan: JoinPlan) -> JoinReport:
 
 
 def _report(plan: JoinPlan, addresses: list[str], was_running: bool) -> JoinReport:
-    node, starters = client.identity(), remote_boot.installed()
+    node = client.identity()
+    starters = remote_boot.installed()
     role = "ghost" if node["is_ghost"] else "comrade"
     outcome = "has joined already" if was_running else f"joined as a {role}"
     outcome += ", and starts at boot" if plan.starts_at_boot and starters else ""
@@ -172,10 +173,8 @@ def _are_set(
     plan: JoinPlan, environment: Mapping[str, str], kept: Mapping[str, str]
 ) -> bool:
     """Return whether the running node has the settings of --set, and keeps them."""
-    wanted, config = (
-        join_settings.checked(environment),
-        client.ask_rows("config", "--json"),
-    )
+    wanted = join_settings.checked(environment)
+    config = client.ask_rows("config", "--json")
     are_kept = all(kept.get(name, "") == text for name, text in plan.settings.items())
     return are_kept and join_settings.are_in_force(list(plan.settings), wanted, config)
 

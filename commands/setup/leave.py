@@ -38,7 +38,8 @@ def leave(arguments: Sequence[str]) -> int:
     request = visits.parse(arguments, ["forget"], USAGE)
     if request.has("--forget") and request.ssh_options:
         raise UsageError("--forget uses no ssh, so it takes no words after --")
-    archive, code = b"", 0
+    archive = b""
+    code = 0
     if not request.has("--forget"):
         invitation, cookie = visits.invite()
         plan = {"cookie": leave_remote.fingerprint(cookie)}

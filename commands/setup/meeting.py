@@ -107,7 +107,8 @@ def dial(there: NetworkPosition, hostname: str) -> list[FailedDial]:
 
 def explain(there: NetworkPosition, failures: Sequence[FailedDial]) -> str:
     """Say why a machine has not met the cluster, and what to do."""
-    peers, port = " or ".join(there.peers), there.port
+    peers = " or ".join(there.peers)
+    port = there.port
     is_direct = there.caller in there.peers or not there.caller
     if there.is_ghost and not is_direct:
         return GHOST_NEEDS.format(peers=peers, port=port)

@@ -98,7 +98,8 @@ class Invitation(NamedTuple):
 
     def whereabouts(self, is_ghost: bool, address: str = "") -> meeting.NetworkPosition:
         """Describe this machine for the other. `address` is its LEORONIC_ADDRESS."""
-        own, caller = meeting.own_addresses(address), meeting.ssh_ends()[0]
+        own = meeting.own_addresses(address)
+        caller = meeting.ssh_ends()[0]
         return meeting.NetworkPosition(own, caller, self.peers, self.port, is_ghost)
 
     def whereabouts_of_node(self, home: str = "") -> meeting.NetworkPosition:

@@ -52,7 +52,8 @@ def roll_out(archive: bytes, return_s: float) -> Iterator[NodeOutcome]:
             if row["ticket"] in restarting:
                 yield NodeOutcome(restarting.pop(row["ticket"]), row["problem"])
         for ticket, name in restarting.items():
-            address, port = addresses.get(name), int(config["LEORONIC_PORT"])
+            address = addresses.get(name)
+            port = int(config["LEORONIC_PORT"])
             if address and pulse.is_echoing(address, port, ticket):
                 deadline = time.monotonic() + return_s
     for name in restarting.values():

@@ -136,7 +136,8 @@ class SshSession:
     def receive(self, seconds: float = ANSWER_S) -> Answer:
         """Return the next answer, or raise TimeoutError. END is returned repeatedly."""
         assert self.process.stdout is not None
-        deadline, answers = time.monotonic() + seconds, self._reader.answers
+        deadline = time.monotonic() + seconds
+        answers = self._reader.answers
         while not answers:
             left = max(deadline - time.monotonic(), 0)
             if select.select([self.process.stdout], [], [], left)[0]:
@@ -181,7 +182,8 @@ def answering(kind: str, word: str = "''") -> str:
 
 def command_line(script: str) -> str:
     """Return a line that has bash run a script, and means the same to every shell."""
-    data, words = os.fsencode(script), []
+    data = os.fsencode(script)
+    words = []
     for start in range(0, len(data), WORD_BYTES):
         piece = data[start : start + WORD_BYTES]
         escaped = SPECIAL.sub(lambda found: b"\\0%03o" % ord(found[0]), piece)

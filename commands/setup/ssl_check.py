@@ -137,7 +137,8 @@ def _ask_by_tasks(nodes: list[NodeRow], script: str) -> dict[str, str]:
         and node["cores_free"]
         and sharing[node["address"]] == 1
     ]
-    command, answers = TASK % shlex.quote(script), {}
+    command = TASK % shlex.quote(script)
+    answers = {}
     tasks = [("true", f"worker:is {node['address']}", command) for node in free]
     with _first_in_queue(tasks) as ids:
         if ids:
@@ -165,7 +166,8 @@ def _ask_by_restart(script: str, return_s: float) -> dict[str, str]:
     files[program.LAUNCHER] = b"when_up() {\n\t:\n}\nexit 1\n"
     with tempfile.TemporaryDirectory() as nothing:
         archive = program.archive(nothing, files)
-    answers, silent = {}, []
+    answers = {}
+    silent = []
     for outcome in roll_out(archive, return_s):
         answer = outcome.problem.partition(MARK)[2]
         if answer:

@@ -83,7 +83,8 @@ def invite() -> tuple[Invitation, bytes]:
     peers = [n["address"] for n in client.present_nodes() if n["role"] == "comrade"]
     with suppress(Refused):  # Before 1.5, a node lacks the verb.
         peers = json.loads(client.ask("dialable")) or peers
-    port, discovery = config["LEORONIC_PORT"], config["LEORONIC_DISCOVERY"]
+    port = config["LEORONIC_PORT"]
+    discovery = config["LEORONIC_DISCOVERY"]
     cookie = program.read(config["LEORONIC_COOKIE_FILE"])
     return Invitation(port, discovery, peers, ssh.MARK), cookie
 
@@ -104,8 +105,10 @@ class SshVisit:
     ) -> None:
         script = REMOTE_SCRIPT.format(size=len(archive), option=option)
         self._check = " ".join(map(shlex.quote, ["ssh", *request.ssh_options, host]))
-        self._archive, self._first = archive, ssh.Answer("", "", "")
-        self._host, self._ssh_options = host, request.ssh_options
+        self._archive = archive
+        self._first = ssh.Answer("", "", "")
+        self._host = host
+        self._ssh_options = request.ssh_options
         self._there: meeting.NetworkPosition | None = None
         self._failures: list[meeting.FailedDial] = []  # of the latest attempt
         self._dialled_at = time.monotonic()

@@ -48,7 +48,8 @@ async def add_sweep(call: Call) -> None:
     has_values = "--" in words
     end = words.index("--") if has_values else len(words)
     options, task = fields.split_task("add_sweep", words[:end])
-    needs, command = fields.parse_needs(tuple(task[:6]), options), task[6]
+    needs = fields.parse_needs(tuple(task[:6]), options)
+    command = task[6]
     fields.check_command(command)
     template = await values.parse_aside(call, command, lambda: _template(command))
     sends = any(option.spelling == "--send" for option, _ in options)
@@ -83,7 +84,9 @@ class _Sweep:
     def __init__(
         self, template: Template, needs: Needs, name: str, sends: bool
     ) -> None:
-        self._template, self._needs, self._sends = template, needs, sends
+        self._template = template
+        self._needs = needs
+        self._sends = sends
         self.name = name
 
     def draft(self, number: int, value: str) -> Draft:
@@ -100,7 +103,8 @@ class _Sweep:
             )
         else:
             copy = _SENT + value.rpartition("/")[2]
-            names, paths = [*paths, copy], [*paths, value]
+            names = [*paths, copy]
+            paths = [*paths, value]
             command = self._fill_with_copy(number, value, copy)
         needs = self._needs._replace(files=tuple(File(n, "", 0, 0) for n in names))
         return Draft(number, NewTask(command, needs, name), paths)

@@ -127,9 +127,11 @@ class DraftBatch:
         return task
 
     def _with_complete_needs(self, draft: Draft, stored: Mapping[str, File]) -> NewTask:
-        task, needs = draft.task, draft.task.needs
+        task = draft.task
+        needs = draft.task.needs
         if needs.conditions:
-            core, keys = self._call.core, self._keys
+            core = self._call.core
+            keys = self._keys
             resolved = (
                 enqueue.resolve_condition(core, c, keys) for c in needs.conditions
             )

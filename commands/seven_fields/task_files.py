@@ -104,7 +104,8 @@ def _logical_lines(
             continue
         if _is_empty(line) and not _is_hidden_row(number, line, header, warn):
             continue
-        parts, length = [line], len(line)
+        parts = [line]
+        length = len(line)
         is_in_cell = length <= LINE_CHARS_MAX and _ends_in_cell(line, header)
         while is_in_cell and length <= LINE_CHARS_MAX:
             following = next(numbered, None)
@@ -181,7 +182,8 @@ def _words_of(
         cells = _cells_of(line, header)
         if cells is None:
             warn(f"line {number} has {typography}; it was read as plain text")
-            line, typography = text.straighten(line), ""
+            line = text.straighten(line)
+            typography = ""
     if typography:
         warn(f"line {number} has {typography}, which bash will take literally")
     words = split_words(line)

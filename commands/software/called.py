@@ -51,7 +51,8 @@ class CalledPrograms:
             if name not in assigned
         }
         self._functions = {name for line in lines for name in line.functions}
-        self._is_redefined, self._has_trap = "BASH_ENV" in variables, False
+        self._is_redefined = "BASH_ENV" in variables
+        self._has_trap = False
         for line in lines:
             self._read(line, line is lines[0] and line.is_complete)
         is_understood = (

@@ -158,8 +158,10 @@ def _finds_in(path: str, code: str) -> _Finds:
 
 def includes(tree: Tree, named: Iterable[str], nearby: Sequence[str]) -> Code:
     """Like `search`, for a line that only compiles."""
-    by_name, texts = {os.path.basename(path): path for path in nearby}, {}
-    waiting, left_bytes = list(named), BYTES_MAX
+    by_name = {os.path.basename(path): path for path in nearby}
+    texts = {}
+    waiting = list(named)
+    left_bytes = BYTES_MAX
     for path in islice(waiting, FILES_MAX):  # It grows meanwhile.
         source = code_in(tree, path, max(left_bytes, 0))
         left_bytes -= len(source)
@@ -245,7 +247,8 @@ def _by_word(nearby: Sequence[str]) -> dict[str, list[str]]:
 
 
 def _all_code(tree: Tree, paths: Sequence[str]) -> dict[str, str]:
-    texts, left_bytes = {}, BYTES_MAX
+    texts = {}
+    left_bytes = BYTES_MAX
     for path in islice(filter(known_programs.looks_like_code, paths), FILES_MAX):
         texts[path] = code_in(tree, path, max(left_bytes, 0))
         left_bytes -= len(texts[path])

@@ -51,7 +51,8 @@ def screen(exported: Mapping[str, str]) -> ScreenedVariables:
     }
     withheld = {name: wanted[name] for name in wanted if _is_secret(name, wanted)}
     secrets = Secrets(withheld)
-    variables, carriers = {}, {}
+    variables = {}
+    carriers = {}
     for name, value in wanted.items():
         if name not in withheld:
             secret = "" if name in _ESSENTIAL else secrets.found_in(value)
@@ -71,7 +72,8 @@ def travelling(exported: Mapping[str, str]) -> Mapping[str, str]:
 
 def _is_secret(name: str, exported: Mapping[str, str]) -> bool:
     """A setting of git is judged by its own name, not by that of its variable."""
-    value, key = exported[name], name.replace("_VALUE_", "_KEY_")
+    value = exported[name]
+    key = name.replace("_VALUE_", "_KEY_")
     if _GIT_KEY.fullmatch(name):
         return looks_secret("", value)
     if _GIT_KEY.fullmatch(key):

@@ -28,7 +28,8 @@ def replaced_programs(site: WorkSite, request: Json) -> Json:
         path for path, build in found if path and not likeness.is_build(path, build)
     ]
     paths += FetchNotes(site.state).varied(job)
-    top, replaced = os.path.realpath(directory), set()
+    top = os.path.realpath(directory)
+    replaced = set()
     for path in paths:
         real = os.path.realpath(path)
         times = (each.st_ctime_ns for each in map(status_of, (path, real)) if each)

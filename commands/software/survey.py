@@ -115,7 +115,10 @@ class Surveyor:
         given: Mapping[str, str],
         whole: Collection[str],
     ) -> None:
-        self._site, self._tree, self._shell, self._whole = site, tree, shell, whole
+        self._site = site
+        self._tree = tree
+        self._shell = shell
+        self._whole = whole
         self._given = given  # by --env
         self._environ = {**site.environ, **shell.variables, **given}
         self._listed = catalog.list_programs(self._environ, tree)
@@ -244,10 +247,8 @@ class Surveyor:
 
     def _add_installed(self, name: str, certainty: bool | None) -> None:
         """Require a program. A `certainty` of None: only if the caller has it."""
-        path, text = (
-            probing.find_program(name, self._environ),
-            requirement(PROGRAM, name),
-        )
+        path = probing.find_program(name, self._environ)
+        text = requirement(PROGRAM, name)
         if path:
             self._required[text] = None
             self._add_build(name)

@@ -81,7 +81,8 @@ def name_prefix(command: str, home: str) -> str:
 
 def new_name(call: Call, prefix: str) -> str:
     """Return an unused name for a map, such as convert-3f2a91."""
-    queue, digits = call.core.queue, 3
+    queue = call.core.queue
+    digits = 3
     while True:
         name = prefix + os.urandom(digits).hex()[:digits]
         if not queue.last_under(name) and name not in queue.names:
@@ -100,8 +101,11 @@ class Builder:
         model: NewTask,
         recipe: Recipe,
     ) -> None:
-        self._call, self._values, self._reading = call, values, reading
-        self._model, self._recipe = model, recipe
+        self._call = call
+        self._values = values
+        self._reading = reading
+        self._model = model
+        self._recipe = recipe
         self._commands: deque[str] = deque()  # of the rows that have no task yet
         self._needs: list[Needs] = []  # by part
         self._typed: dict[int, str] = {}  # by row, where paths were redirected
@@ -114,7 +118,8 @@ class Builder:
 
     async def survey(self, wishes: Submitter) -> None:
         """Give the tasks their submitter, and name the variables that are too large."""
-        survey, needs = await self._reading.survey(), self._model.needs
+        survey = await self._reading.survey()
+        needs = self._model.needs
         self.is_listed = survey.is_listed
         submitter = await machine_check.settle(self._call, needs, wishes, survey)
         if submitter.lacks_neighbours:
@@ -140,7 +145,8 @@ class Builder:
         await self._reading.begin()
         roots = () if self._recipe.no_send else self._reading.reply.roots
         template = await _template(self._call, self._values, roots)
-        needs, as_typed = self._model.needs, None
+        needs = self._model.needs
+        as_typed = None
         if needs.submitter is not None and await self._polls(template, home):
             # A view would hide what the line waits for.
             submitter = needs.submitter._replace(serves_views=False, needs_view=False)
@@ -183,7 +189,9 @@ class Builder:
         return await self._ready_tasks()
 
     async def _ready_tasks(self) -> list[NewTask]:
-        reply, rows, model = self._reading.reply, self._values.rows, self._model
+        reply = self._reading.reply
+        rows = self._values.rows
+        model = self._model
         for index in range(len(self._needs), len(reply.inputs)):
             self._needs.append(with_inputs(model.needs, self._recipe, reply, index))
             await self._call.checkpoint()
@@ -191,7 +199,8 @@ class Builder:
         for row in range(len(rows) - self.remaining, len(rows)):
             if reply.indexes[row] >= len(self._needs):
                 break
-            command, needs = self._commands.popleft(), self._needs[reply.indexes[row]]
+            command = self._commands.popleft()
+            needs = self._needs[reply.indexes[row]]
             if self._typed.get(row, command) != command:
                 needs = needs._replace(typed=self._typed.pop(row))
             if self._values.pieces:
@@ -219,7 +228,8 @@ async def build(
     With `may_split`, it may return the first tasks while the reading goes on.
     `choose` chooses and stores the input files, on the machine that has them.
     """
-    home, needs = home_of(call, options), await options.needs(call)
+    home = home_of(call, options)
+    needs = await options.needs(call)
     variables = await options.variables(call)
     env = tuple(f"{name}={value}" for name, value in variables.items())
     workspace = Workspace(
@@ -392,7 +402,9 @@ def with_profile(needs: Needs, submitter: Submitter, survey: Survey) -> Needs:
 def with_inputs(needs: Needs, recipe: Recipe, reply: ChosenInputs, index: int) -> Needs:
     """Return needs with the input files of one part of a reply, in place of others."""
     workspace = needs.workspace or Workspace()
-    shared, part, stored = reply.shared, reply.parts[index], reply.inputs[index]
+    shared = reply.shared
+    part = reply.parts[index]
+    stored = reply.inputs[index]
     named: tuple[str, ...] = ()
     if shared.wanted is not None and part.wanted is not None:
         named = tuple(dict.fromkeys([*shared.wanted, *part.wanted]))

@@ -87,7 +87,8 @@ def read_table(data: bytes, wanted: TableSpec, warn: Warn) -> CsvTable:
     if not rows:
         raise TextError("is empty; it needs a row for each task")
     start, has_header = _find_start(rows[:SAMPLE_ROWS], wanted)
-    first, body = rows[start], rows[start + has_header :]
+    first = rows[start]
+    body = rows[start + has_header :]
     if start:
         role = "the header" if has_header else "the first row"
         warn(f"line {first.line} is {role}; the lines above it were skipped")
@@ -337,9 +338,11 @@ def _looks_like_data(cell: str) -> bool:
 def _report_first_row(table: CsvTable, warn: Warn) -> None:
     row = listed([quoted(cell) for cell in table.columns])
     if table.has_header:
-        role, option = "a header, not as values", "--no-header"
+        role = "a header, not as values"
+        option = "--no-header"
     else:
-        role, option = "values, not as a header", "--header"
+        role = "values, not as a header"
+        option = "--header"
     warn(f"the row {row} is read as {role}. If that is wrong, add {option}")
 
 
@@ -353,7 +356,8 @@ def _report_unsplit(table: CsvTable, warn: Warn) -> None:
 
 def _find_names(columns: list[str], wanted: TableSpec, warn: Warn) -> dict[str, int]:
     """Find each key by its exact name, or else regardless of case and spacing."""
-    names, keys = {}, [column_key(column) for column in columns]
+    names = {}
+    keys = [column_key(column) for column in columns]
     for key in sorted(wanted.keys):
         found = [index for index, name in enumerate(columns) if name == key]
         found = found or [i for i, each in enumerate(keys) if each == column_key(key)]

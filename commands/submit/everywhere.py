@@ -48,7 +48,8 @@ async def resume(
 
 async def _collect(call: Call, records: list[Record], problems: list[str]) -> int:
     keys = [record.key for record in records]
-    gaps, later = Gaps(), list(keys)
+    gaps = Gaps()
+    later = list(keys)
     call.bookmark.ends_as(
         "everywhere",
         lambda: {"later": later, "problems": [*gaps.messages(), *problems]},
@@ -91,9 +92,11 @@ def _places(call: Call) -> tuple[dict[str, str], list[str]]:
 async def _print_labelled(call: Call, record: Record) -> list[OutputUnavailable]:
     """Print an output with its node's name before each line; return what is missing."""
     missing = []
-    label, run_key = record.value.encode() + b": ", record.telling_run() or ""
+    label = record.value.encode() + b": "
+    run_key = record.telling_run() or ""
     for which, kind in BOTH:
-        offset, rest = 0, b""
+        offset = 0
+        rest = b""
         while True:
             try:
                 data, _ = await read_piece(call, record, run_key, which, offset)
@@ -103,7 +106,8 @@ async def _print_labelled(call: Call, record: Record) -> list[OutputUnavailable]
             offset += len(data)
             *lines, rest = (rest + data).split(b"\n")
             if rest and (not data or len(rest) > LINE_BYTES_MAX):
-                lines, rest = [*lines, rest], b""
+                lines = [*lines, rest]
+                rest = b""
             call.raw(b"".join(label + line + b"\n" for line in lines), kind)
             await call.wait_for_room()
             if not data:

@@ -21,7 +21,8 @@ async def add_while_reading(
     call: Call, first: list[NewTask], rest: Builder, notification: Notification
 ) -> list[Record]:
     """Add the first tasks, which have their label, and the rest as they are made."""
-    name, total = Label(first[0].label).name, len(first) + rest.remaining
+    name = Label(first[0].label).name
+    total = len(first) + rest.remaining
     remedy = (
         f"Repeat the command to add the rest, or stop them: leoronic_del_task {name}"
     )

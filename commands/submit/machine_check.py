@@ -83,7 +83,8 @@ async def can_mount(call: Call, node: str) -> bool:
 
 def own_worker(call: Call) -> Worker | None:
     """Return the node on which a command was typed."""
-    workers, node = call.core.scheduler.workers, call.ghost or call.core.me.node_id
+    workers = call.core.scheduler.workers
+    node = call.ghost or call.core.me.node_id
     return next((each for each in workers.values() if each.node_id == node), None)
 
 
@@ -119,7 +120,8 @@ def ways_of(core: Core, needs: Needs) -> dict[str, Way]:
 
 async def able_ways(call: Call, needs: Needs) -> dict[str, Way]:
     """Like `ways_of`, without the machines that lack the programs for their way."""
-    ways, submitter = ways_of(call.core, needs), needs.submitter
+    ways = ways_of(call.core, needs)
+    submitter = needs.submitter
     wanted = list(submitter.requirements) if submitter else []
     workers = [w for w in call.core.scheduler.workers.values() if w.name in ways]
     others = (w for w in workers if not ways[w.name].has_callers_programs)
@@ -131,7 +133,8 @@ async def able_ways(call: Call, needs: Needs) -> dict[str, Way]:
 
 def _is_ruled_out(pairing: Pairing) -> bool:
     """The home directory has not been looked up yet, and is seldom shared."""
-    remote_submitter, worker = pairing.remote_submitter, pairing.worker
+    remote_submitter = pairing.remote_submitter
+    worker = pairing.worker
     if (
         remote_submitter
         and remote_submitter.home

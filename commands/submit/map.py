@@ -72,7 +72,8 @@ async def map_(call: Call) -> int:
         await resuming.warn_of_regrouping(call, earlier, sweep)
     else:
         name = options.name or building.new_name(call, prefix)
-        label, continuation = building.label_for(call, name), afresh
+        label = building.label_for(call, name)
+        continuation = afresh
     del earlier, sweep
     rows = [row for row in range(len(built.tasks)) if row not in continuation.reused]
     if rows:
@@ -122,7 +123,8 @@ async def _run_job(
     notification: Notification,
 ) -> int:
     """Add the tasks that are needed, and wait for the whole job."""
-    count, name = len(built.tasks), Label(label).name
+    count = len(built.tasks)
+    name = Label(label).name
     new = await resuming.new_tasks(call, built.tasks, continuation, label)
     built.tasks.clear()
     waits = "--no-wait" not in options
@@ -184,7 +186,8 @@ async def _finish_map(
     built: BuiltTasks | None,
 ) -> int:
     """Wait for the tasks of a map. `keys` are those that the shell then knows about."""
-    name, complaints = job.name, hints.MissingFileErrors()
+    name = job.name
+    complaints = hints.MissingFileErrors()
     is_resumed = built is None
     summary = Summary(
         call, call.bookmark.start.jobs if is_resumed else [job], is_map=True
@@ -230,10 +233,12 @@ def _in_order(
     skips_done: bool,
 ) -> TaskList:
     """Return the records to wait for, in the order of their rows."""
-    earlier, reused = continuation.earlier, continuation.reused
+    earlier = continuation.earlier
+    reused = continuation.reused
     if not reused:
         return lookup.listing(call, added)
-    new, records = iter(added), lookup.listing(call)
+    new = iter(added)
+    records = lookup.listing(call)
     for row in range(count):
         if row not in reused:
             records.append(next(new))

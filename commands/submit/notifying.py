@@ -36,7 +36,8 @@ class Notification:
     """
 
     def __init__(self, call: Call, options: Options) -> None:
-        self._call, self._command = call, options.get("--notify")
+        self._call = call
+        self._command = options.get("--notify")
         if "--notify" in options and not self._command.strip():
             raise UsageError(
                 "--notify needs a command, as in: --notify 'notify-send finished'"
@@ -77,11 +78,13 @@ class Notification:
         """
         if not self._command:
             return
-        call, core = self._call, self._call.core
+        call = self._call
+        core = self._call.core
         keys = core.adder.reserve(later + sum(not task.name for task in tasks))
         if label and "/" not in label and keys:
             label = f"{label}/{keys[0]}"
-        self._keys, keys = iter(keys), [*keys, *reused]
+        self._keys = iter(keys)
+        keys = [*keys, *reused]
         for task in (task for task in tasks if task.name):
             keys.append(core.queue.named_key(task))
             await call.checkpoint()
@@ -104,7 +107,8 @@ class Notification:
         return task._replace(label=label, key="" if task.name else next(self._keys, ""))
 
     async def _store(self, subject: NoticeSubject, shown: str) -> None:
-        call, caller = self._call, self._call.caller
+        call = self._call
+        caller = self._call.caller
         exported = await caller.exported() if caller.has_variables else None
         pairs = exported[1].items() if exported else ()
         variables = {
@@ -124,7 +128,8 @@ class Notification:
 
     async def report(self) -> None:
         """After a wait: if the whole job has ended, show how the command has fared."""
-        call, subject = self._call, self._subject
+        call = self._call
+        subject = self._subject
         if subject is None or outcome_of(call.core, subject, hopeless) is None:
             return
         call.on_interrupt("")

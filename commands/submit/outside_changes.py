@@ -33,7 +33,8 @@ class OutsideChanges:
     """Call `note` for all earlier tasks, `look`, `affects` for each, and `report`."""
 
     def __init__(self, call: Call, spellings: SpelledPaths) -> None:
-        self._call, self._spellings = call, spellings
+        self._call = call
+        self._spellings = spellings
         self._distinct = spellings.distinct()
         self._spans: list[tuple[float, float]] = []  # of all runs
         self._ends: list[float] = []  # the latest among the spans before each
@@ -63,7 +64,8 @@ class OutsideChanges:
         """Ask the caller's machine. The `delivered` paths are the job's own results."""
         if not self._changes:
             return
-        call, adds = self._call, list(self._changes)
+        call = self._call
+        adds = list(self._changes)
         self._spans.sort()
         self._ends = [0.0, *accumulate((end for _, end in self._spans), max)]
         answers, self._unchecked = await remote_work.run_on(
@@ -134,7 +136,8 @@ class OutsideChanges:
 
     def report(self, has_skipped: bool) -> None:
         """Tell the user why values run again, and what could not be decided."""
-        err, advice = self._call.err, "map again without --resume"
+        err = self._call.err
+        advice = "map again without --resume"
         if self._changed:
             err(
                 f"running values again, because {self._shown([*self._changed])} changed"

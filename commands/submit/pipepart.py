@@ -85,7 +85,8 @@ def _check(options: Options) -> None:
 
 
 def _rules(options: Options) -> CutRules:
-    block, start = options.number("--block"), options.get("--record-start")
+    block = options.number("--block")
+    start = options.get("--record-start")
     if "--block" in options and not block:
         raise invalid_argument("--block", options.get("--block"), "Write 64K or 10M")
     if "--record-start" in options and (not start or "\n" in start):

@@ -51,7 +51,8 @@ async def earlier_tasks(
     call: Call, name: str, is_prefix: bool, home: str, only_interrupted: bool
 ) -> TaskList:
     """Return the newest tries in the jobs of a name and directory, newest job first."""
-    queue, earlier = call.core.queue, lookup.listing(call)
+    queue = call.core.queue
+    earlier = lookup.listing(call)
     if only_interrupted and _has_local_copy(call):
         return earlier
     names = {job for job in queue.jobs if job.startswith(name)} if is_prefix else {name}
@@ -104,13 +105,16 @@ async def continue_from(
 ) -> Continuation:
     """Match tasks with earlier ones. `reruns_missing`: if their results are gone."""
     earlier, outdated = await _without_other_cuts(call, earlier, values)
-    comparison, lines = _Comparison(call, built, values), _Lines()
+    comparison = _Comparison(call, built, values)
+    lines = _Lines()
     for record in earlier:
         lines.add(record)
         await comparison.note(record)
         await call.checkpoint()
     await comparison.note_fetched()
-    reused, replaced, results = {}, {}, {}
+    reused = {}
+    replaced = {}
+    results = {}
     for row, task in enumerate(built.tasks):
         await call.checkpoint()
         index = lines.take(task)
@@ -147,7 +151,8 @@ async def _without_other_cuts(
     digests = {piece.digest for piece in values.pieces}
     if not digests:
         return earlier, []
-    same, unfinished = lookup.listing(call), []
+    same = lookup.listing(call)
+    unfinished = []
     for record in earlier:
         piece = record.needs.piece
         if piece and piece.digest in digests:
@@ -234,14 +239,16 @@ async def new_tasks(
 
 class _Comparison:
     def __init__(self, call: Call, built: BuiltTasks, values: Values) -> None:
-        self._call, self._versions = call, built.reply.versions
+        self._call = call
+        self._versions = built.reply.versions
         self._history = History(call, call.ghost, built.reply)
         self._sources = set(values.sources)
         self._values = {os.path.normpath(v) for row in values.rows for v in row}
         self._produced: dict[str, list[str]] = defaultdict(list)  # versions, by path
         self._outdated_jobs: set[str] = set()  # a file that they fetched has changed
         self._jobs: set[str] = set()  # the labels of the earlier tasks
-        self._roots, self._indexes = built.reply.roots, built.reply.indexes
+        self._roots = built.reply.roots
+        self._indexes = built.reply.indexes
         self.outside = OutsideChanges(call, built.reply.spellings)
 
     async def note(self, record: Record) -> None:
@@ -252,7 +259,8 @@ class _Comparison:
             self._produced[path].append(version)
 
     async def note_fetched(self) -> None:
-        call, jobs = self._call, sorted(self._jobs)
+        call = self._call
+        jobs = sorted(self._jobs)
         changed = await remote_work.run_on(
             call, call.ghost, changed_since_fetched, jobs
         )

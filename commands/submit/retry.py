@@ -64,7 +64,8 @@ async def retry(call: Call) -> None:
     await _check_pieces(call, records)
     renewed = {} if "same-files" in options else await _read_inputs(call, records)
     await _check_in_place(call, [r for r in records if r.key not in renewed])
-    tasks, mark = [], mark_for_call(call.core.queue)
+    tasks = []
+    mark = mark_for_call(call.core.queue)
     for record in records:
         needs = renewed.get(record.key) or _stored_needs(call, record)
         if needs.halt:
@@ -172,7 +173,8 @@ async def _read_inputs(call: Call, records: list[Record]) -> dict[str, Needs]:
     """Return new needs, by key, for the tasks whose directory can be read."""
     groups: dict[_Group, list[Record]] = defaultdict(list)
     for record in records:
-        recipe, submitter = recipe_of(record.needs), record.needs.submitter
+        recipe = recipe_of(record.needs)
+        submitter = record.needs.submitter
         if recipe is not None and (recipe.sends or not recipe.no_send or submitter):
             env = (record.needs.workspace or Workspace()).env
             sends = tuple(recipe.sends)

@@ -107,7 +107,8 @@ async def finish_run(
 
 def _end_run(call: Call, record: Record) -> None:
     """Say why and where a run was unsuccessful, unless its own message says all."""
-    detail, advice = reasons.detail(record), causes.next_step(call.core, [record])
+    detail = reasons.detail(record)
+    advice = causes.next_step(call.core, [record])
     has_message = detail.get("err", (0, ""))[0] and record.state is State.FAILED
     if (
         not has_message

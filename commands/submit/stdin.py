@@ -42,7 +42,8 @@ def is_wanted(call: Call, options: Options, command: str) -> bool:
 
 async def store(call: Call) -> Stdin:
     """Read standard input to its end, and store it on this node."""
-    source, contents = call.caller.stdin(), call.role.store.contents
+    source = call.caller.stdin()
+    contents = call.role.store.contents
     chunk = await _read_chunk(source)
     if not chunk:
         return Stdin()
@@ -67,7 +68,8 @@ async def _read_chunk(source: Reply) -> bytes:
 
 
 async def _store_long(call: Call, source: Reply, chunk: bytes) -> File:
-    contents, cleanup = call.role.store.contents, ExitStack()
+    contents = call.role.store.contents
+    cleanup = ExitStack()
     thread = call.role.loop.thread()  # One thread keeps cleaning up behind writing.
     try:
         part = await thread.submit(cleanup.enter_context, contents.part(len(chunk)))

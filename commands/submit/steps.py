@@ -48,7 +48,8 @@ def _is_routine(call: Call, built: BuiltTasks) -> bool:
         return False
     if submitter.lacks_neighbours or not call.caller.is_tool:
         return submitter.lacks_neighbours
-    key, now = (call.cwd, submitter.usage), call.core.now
+    key = (call.cwd, submitter.usage)
+    now = call.core.now
     is_repeated = now < (_quiet_until.get(key) or now)
     _quiet_until.put(key, None, now + REPEATED_S, 1)
     return is_repeated

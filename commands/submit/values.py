@@ -243,7 +243,8 @@ async def _from_lists(call: Call, options: Options, words: Row, rest: Row) -> Va
     sources = []
     starts = [index for index, word in enumerate(rest) if word in LIST_MARKS]
     for start, end in zip(starts, [*starts[1:], len(rest)]):
-        mark, items = rest[start], rest[start + 1 : end]
+        mark = rest[start]
+        items = rest[start + 1 : end]
         lists = [items]
         if mark.startswith("::::"):
             read = [await _from_file(call, path, "-0" in options) for path in items]
@@ -291,7 +292,8 @@ def _combinations(factors: list[list[Row]]) -> list[Row]:
 async def _from_table(call: Call, options: Options) -> Values:
     from commands.submit import csv_table  # Few nodes ever need it.
 
-    words, path = options.words, options.get("--csv")
+    words = options.words
+    path = options.get("--csv")
     keys = {key for word in words for key in KEYED.findall(word)}
     wanted = csv_table.TableSpec(keys, _separator(options), _has_header(options))
     data = await _read_file(call, path)

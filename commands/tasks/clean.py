@@ -71,7 +71,9 @@ async def clean(call: Call) -> int:
 
 def _all_tries(core: Core, matches: list[Match]) -> tuple[list[str], set[str]]:
     """Return the keys that some words mean, and those that were named by id."""
-    keys, by_id, origins = [], set(), lookup.origins(core)
+    keys = []
+    by_id = set()
+    origins = lookup.origins(core)
     for found in matches:
         if found.job:
             for newest in found.records.keys:
@@ -97,7 +99,8 @@ async def _without_unread(call: Call, keys: list[str]) -> list[str]:
 
 async def _without_watched(call: Call, keys: list[str]) -> list[str]:
     """Leave out the finished tasks that a --notify has yet to count, and say so."""
-    core, watched = call.core, set()
+    core = call.core
+    watched = set()
     for comrade in sorted(core.members.component):
         answer = await call.role.streams.ask(comrade, Service.WATCHED, ANSWER_S)
         for job in answer.get("jobs", ()):

@@ -70,7 +70,8 @@ class _Deletion:
         self.owners = Ownership(call)
         self.count = 0
         self.problems: list[str] = []
-        self._call, self._core = call, call.core
+        self._call = call
+        self._core = call.core
 
     async def carry_out(self, keys: list[str]) -> None:
         """Return once the change is durable."""

@@ -146,7 +146,8 @@ def _note_on_sleep(node: NodeReport) -> Iterator[str]:
 
 
 async def _ask_for_report(call: Call, node: KnownNode) -> NodeReport:
-    answer, asked_at = {}, time.time()
+    answer = {}
+    asked_at = time.time()
     if node["state"] != "lost":
         answer = await call.role.streams.ask(node["id"], Service.HEALTH, WAIT_S)
     report = cast(NodeReport, {**node, **answer})

@@ -192,7 +192,8 @@ def rows(core: Core, keys: Iterable[str]) -> Iterator[Row]:
 
 
 def _row(core: Core, record: Record, reason: str) -> Row:
-    needs, run = record.needs, reasons.detail(record)
+    needs = record.needs
+    run = reasons.detail(record)
     written = needs.written_conditions
     has_delivery = bool(record.home) and record.state in (State.DONE, State.FAILED)
     return {
@@ -280,7 +281,8 @@ class TaskTable:
             headings = [heading for heading in headings if heading not in dropped]
         if width and has_jobs:
             headings.insert(0, "NAME" if "COMMAND" in headings else "TASK")
-        self._headings, self._width = headings, width
+        self._headings = headings
+        self._width = width
         self._titles = lookup.ShortTitles(list(map(_naming, sample)))
         self._table = TextTable(
             headings, list(map(self._cells, sample)), width, ELASTIC

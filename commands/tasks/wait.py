@@ -77,7 +77,8 @@ async def wait(call: Call) -> int:
     else:
         remaining, by_id, jobs = await _named(call, words)
         covered = set(remaining.keys)
-    failures, summary = lookup.listing(call), Summary(call, jobs)
+    failures = lookup.listing(call)
+    summary = Summary(call, jobs)
     last = remaining[0] if words == ["last"] else None
     code = await _await_all(
         call, remaining, WaitScope(by_id, covered), deadline, failures, summary
@@ -114,7 +115,8 @@ async def _await_all(
     failures: TaskList,
     summary: Summary,
 ) -> int:
-    core, total = call.core, len(remaining)
+    core = call.core
+    total = len(remaining)
     call.bookmark.ends_as(
         "wait",
         lambda: {
@@ -159,7 +161,9 @@ async def _everything(call: Call, unwaited: set[str]) -> TaskList:
 
 async def _named(call: Call, words: list[str]) -> tuple[TaskList, set[str], list[str]]:
     """Return the tasks that some words mean, the keys named by id, and the jobs."""
-    records, by_id, jobs = lookup.listing(call), set(), []
+    records = lookup.listing(call)
+    by_id = set()
+    jobs = []
     for word in words:
         found = await lookup.match(call, word)
         records.add_from(found.records)
@@ -178,7 +182,8 @@ async def _split_off_retried(
 
     An id means one try. A job means the newest, which may have been added meanwhile.
     """
-    final, retries = lookup.listing(call), lookup.listing(call)
+    final = lookup.listing(call)
+    retries = lookup.listing(call)
     for record in failures:
         retry = None if record.key in by_id else lookup.retry_of(call.core, record)
         if retry is None:
@@ -233,7 +238,8 @@ async def _follow(
     printer_of: Callable[[Record], OutputPrinter],
     notes: Notes,
 ) -> TaskList:
-    core, start = call.core, call.bookmark.take_start()
+    core = call.core
+    start = call.bookmark.take_start()
     failures = lookup.listing(call).add_keys(start.failures)
     notes.earlier_flaws = start.flaws
     progress = Progress(call, remaining, is_logged=not streams)
@@ -294,9 +300,11 @@ class Notes:
 
     def __init__(self, call: Call, reading: UnreadOutputs, summary: Summary) -> None:
         self.summary = summary
-        self.gaps, self.programs = Gaps(), ProgramNotes(call)
+        self.gaps = Gaps()
+        self.programs = ProgramNotes(call)
         self.earlier_flaws: Sequence[str] = ()  # from before an update
-        self._call, self._reading = call, reading
+        self._call = call
+        self._reading = reading
         self._jobs: set[str] = set()  # the labels of the tasks with gaps
         self._has_reported_removal = False  # once for a call is enough
         self._avoidances = causes.Avoidances(call)
@@ -312,7 +320,8 @@ class Notes:
 
     def flaws(self) -> list[str]:
         """Return what is wrong with the output that has been printed."""
-        record, problems = self._spoiled, [*self.earlier_flaws, *self.gaps.messages()]
+        record = self._spoiled
+        problems = [*self.earlier_flaws, *self.gaps.messages()]
         if record is not None:
             problems.append(
                 f"the output is wrong: it includes a part from a run of {title(record)}"
@@ -328,7 +337,8 @@ class Notes:
             more = self._outside_count - len(self._outside)
             paths = ", ".join(self._outside) + (f" and {more} more" if more else "")
             self._call.err(f"new outside this directory: {paths}")
-        call, problems = self._call, self.flaws()
+        call = self._call
+        problems = self.flaws()
         last = problems.pop() if problems and not has_failures else ""
         for problem in problems:
             call.err(problem)

@@ -64,7 +64,8 @@ class Access:
 
     def __init__(self, is_lan: bool, token_path: str) -> None:
         self.key = os.urandom(12).hex()
-        self.is_lan, self._token_path = is_lan, token_path
+        self.is_lan = is_lan
+        self._token_path = token_path
         self._used_tickets: set[str] = set()
         self._lock = threading.Lock()
 

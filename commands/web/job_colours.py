@@ -68,7 +68,8 @@ async def update(call: Call) -> None:
     """Give a colour to each job that has none yet."""
     queue = call.core.queue
     palette = _palettes.setdefault(call.core, Palette())
-    ends, ages = {}, {}
+    ends = {}
+    ages = {}
     for job in [job for job in queue.jobs if job not in palette.colours]:
         if job in queue.jobs:
             last = queue.records[queue.labels[queue.jobs[job][-1]][-1]]

@@ -92,7 +92,8 @@ async def timeline(call: Call, since: str = "") -> object:
         record = records.get(key)
         if record is None:
             continue
-        command, job = record.command[:COMMAND_CHARS], record.label.name
+        command = record.command[:COMMAND_CHARS]
+        job = record.label.name
         for attempt in attempts(record):
             if attempt.at and (attempt.end or time.time()) >= begin:
                 runs.append((record.shown, command, *attempt, job))

@@ -25,7 +25,8 @@ class Outcomes:
     def __init__(self, call: Call, undelivered: list[Record]) -> None:
         queue = call.core.queue
         heads = list(queue.records.heads())
-        self._call, self._labels = call, queue.labels
+        self._call = call
+        self._labels = queue.labels
         self._ages = {key: order for order, key, _ in heads}
         ended = (key for _, key, state in heads if state in (State.DONE, State.FAILED))
         self._ranks = {key: rank for rank, key in enumerate(ended)}

@@ -18,10 +18,8 @@ STATES = ("waiting", "running", "done", "failed", "deleted")
 
 async def overview(call: Call, unfinished: str = "10", finished: str = "3") -> object:
     """List so many unfinished and finished jobs, and count all of them."""
-    most_open, most_over = (
-        number("unfinished", unfinished),
-        number("finished", finished),
-    )
+    most_open = number("unfinished", unfinished)
+    most_over = number("finished", finished)
     outcomes = await Outcomes.read(call)
     active = jobs.active_labels(call)
     ends = {

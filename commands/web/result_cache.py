@@ -32,7 +32,8 @@ class ResultCache:
     def __init__(
         self, version: Callable[[str], str], fetch: Callable[[str, str], object]
     ) -> None:
-        self._version, self._fetch = version, fetch
+        self._version = version
+        self._fetch = fetch
         self._top = tempfile.TemporaryDirectory(prefix="leoronic-page-")
         self._copies: dict[str, tuple[str, dict[str, int]]] = {}  # least recent first
         self._lock = threading.Lock()

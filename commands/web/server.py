@@ -100,7 +100,8 @@ class Handler(BaseHTTPRequestHandler):
         except HttpRefusal as error:
             status, text = error.status, str(error)
         except ConnectionError:
-            status, text = 503, "this node has stopped; run leoronic_web on another one"
+            status = 503
+            text = "this node has stopped; run leoronic_web on another one"
         except OSError as error:
             status, text = 503, str(error)
         except (LookupError, TypeError, ValueError) as error:

@@ -93,7 +93,8 @@ async def tasks(
     call: Call, state: str = "", text: str = "", first: str = "0", most: str = "50"
 ) -> object:
     """List tasks, newest first. `text` is a job, an id prefix or in the command."""
-    table, start = call.core.queue, number("first", first)
+    table = call.core.queue
+    start = number("first", first)
     job = list(table.labels.get(table.last_under(text), ())) if text else []
     heads = sorted(table.records.heads(), reverse=True)
     keys = [key for _, key, its_state in heads if state in ("", its_state.value)]
@@ -138,7 +139,8 @@ async def task(call: Call, word: str) -> object:
 
 async def output(call: Call, word: str, which: str = "out", at: str = "0") -> object:
     """Return the next piece of a task's output from byte `at`, and where it ends."""
-    record, start = lookup.find_task(call.core, word), number("at", at)
+    record = lookup.find_task(call.core, word)
+    start = number("at", at)
     stream = "err" if which == "err" else "out"
     data, size = await read_piece(
         call, record, record.telling_run() or "", stream, start
@@ -216,10 +218,12 @@ class _Steps:
 
     def _box(self, record: Record, is_apart: bool) -> str:
         count = len(self._labels.get(record.label, ()))
-        title, text = record.label.name, counted(count)
+        title = record.label.name
+        text = counted(count)
         route = "job/" + title
         if is_apart or count < 2:
-            route, text = "task/" + record.shown, record.command[:COMMAND_CHARS]
+            route = "task/" + record.shown
+            text = record.command[:COMMAND_CHARS]
             title = title if count == 1 else record.shown
         if route not in self.boxes or record.state is not State.WAITING:
             self.boxes[route] = title, record.state.value, text

@@ -34,7 +34,8 @@ async def web(call: Call) -> None:
     --no-metrics   stop that, and revoke the token
     """
     options, _ = call.parse(0, 0, "lan", "metrics", "no-metrics")
-    config, is_lan = call.role.config, "lan" in options
+    config = call.role.config
+    is_lan = "lan" in options
     if "no-metrics" in options:
         if "metrics" in options:
             raise call.usage_error("--metrics and --no-metrics exclude each other")

@@ -96,7 +96,8 @@ def replace_cookie(
     settings: CookieSettings, former: Collection[bytes], newest: bytes
 ) -> str:
     """Write the newest cookie wherever a former one is; return what failed, or ""."""
-    paths, problem = cookie_places(settings), ""
+    paths = cookie_places(settings)
+    problem = ""
     if settings.user_home:  # where a cookie from a FAT stick was copied to
         paths.append(os.path.join(settings.user_home, COOKIE_NAME))
     for path in paths:
@@ -139,7 +140,8 @@ def make_cookie(settings: CookieSettings, tell: Tell) -> bytes:
 
     If another process creates one first, that one is used.
     """
-    secret, places = os.urandom(32).hex().encode("ascii"), cookie_places(settings)
+    secret = os.urandom(32).hex().encode("ascii")
+    places = cookie_places(settings)
     for path in places:
         with contextlib.suppress(OSError):
             if _write_cookie(path, secret):

@@ -30,12 +30,14 @@ def parse_hours(text: str) -> Hours:
     for word in re.sub(r"\s*[-\u2013]\s*", "-", text.lower()).replace(",", " ").split():
         first, dash, last = word.partition("-")
         if word[0].isdigit():
-            start, end = _minute(first), _minute(last)
+            start = _minute(first)
+            end = _minute(last)
             if start == end:
                 raise ValueError(word)
             spans.append((start, (end - start) % DAY_MINUTES or DAY_MINUTES))
         else:
-            start, end = _day(first), _day(last if dash else first)
+            start = _day(first)
+            end = _day(last if dash else first)
             days.update((start + n) % 7 for n in range((end - start) % 7 + 1))
     if not (days or spans):
         raise ValueError(text)

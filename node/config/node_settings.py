@@ -115,7 +115,8 @@ def read_settings(
             wrong = f"LEORONIC_{name} is {ascii(texts[name])[1:-1]}"
             raise Misuse(f"{wrong}; it must be {SETTINGS[name].meaning}") from None
 
-    directory, user_home = _working_directory(), _user_home(environ)
+    directory = _working_directory()
+    user_home = _user_home(environ)
     hostname = re.sub(r"[^A-Za-z0-9._-]", "_", socket.gethostname()) or "localhost"
     home = _path(environ.get("LEORONIC_HOME", ""))  # blanks count, as they do in bash
     if home and os.path.realpath(home) == os.path.realpath(directory):

@@ -25,7 +25,8 @@ class CachedPacks:
     """The list in a state directory."""
 
     def __init__(self, state: str, contents: ContentStore) -> None:
-        self._folder, self._contents = f"{state}/views/shelf", contents
+        self._folder = f"{state}/views/shelf"
+        self._contents = contents
 
     def note(self, kind: str, digests: Iterable[str]) -> None:
         """Note the use of contents, which may still be on their way; evict others."""
@@ -51,7 +52,9 @@ class CachedPacks:
         return [pair for _, pair in sorted(found)]
 
     def _trim(self, spared: set[str]) -> None:
-        contents, disk, began = self._contents, os.statvfs(self._folder), clock()
+        contents = self._contents
+        disk = os.statvfs(self._folder)
+        began = clock()
         room = min(BYTES_MAX, disk.f_blocks * disk.f_frsize // DISK_SHARE)
         counts: Counter[str] = Counter()
         excess = {}

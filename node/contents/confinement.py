@@ -40,7 +40,8 @@ def has_no_exit(directory: str, may_touch: Callable[[str], bool]) -> bool:
 
     A link to any other would let a link that dangles now lead out. This may block.
     """
-    pending, seen = [directory], {directory}
+    pending = [directory]
+    seen = {directory}
     while pending:
         here = pending.pop()
         for name in os.listdir(here):
@@ -66,7 +67,8 @@ def stays_inside(path: str, target: str) -> bool:
 
 def resolves_inside(path: str, target_of: Callable[[str], str]) -> bool:
     """Follow a relative path through a tree's links; `target_of` is '' for others."""
-    names, here = path.split("/")[::-1], ""
+    names = path.split("/")[::-1]
+    here = ""
     for _ in range(LINK_HOPS_MAX):
         while names and not target_of(os.path.join(here, names[-1])):
             here = os.path.join(here, names.pop())

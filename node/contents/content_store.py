@@ -445,7 +445,8 @@ class ContentStore:
 
     def is_fresh(self, digest: str, idle_s: float = FRESH_IDLE_S) -> bool:
         """Return whether a record may be about to name a content."""
-        stored_at, now = self._fresh.get(digest), clock()
+        stored_at = self._fresh.get(digest)
+        now = clock()
         if stored_at is None or now > stored_at + FRESH_S_MAX:
             return False
         return bool(self._parts) or now < self._stored_at + idle_s

@@ -223,7 +223,8 @@ def local_times(
     written between `since_ns` and now, the clocks agree, and they keep the times that
     programs such as ninja have noted.
     """
-    times, fresh = {}, []
+    times = {}
+    fresh = []
     for entry in entries:
         times[entry.path] = entry.time_ns
         if entry.is_fresh:
@@ -247,7 +248,8 @@ class ManifestWriter:
     """
 
     def __init__(self, is_confined: bool = False, is_result: bool = False) -> None:
-        self._is_confined, self._is_result = is_confined, is_result
+        self._is_confined = is_confined
+        self._is_result = is_result
         self.entries: list[Entry] = []
         self.size = len(MAGIC)  # bytes produced so far
 
@@ -257,7 +259,8 @@ class ManifestWriter:
 
     def inline(self, entry: Entry, pieces: Iterable[bytes]) -> Iterator[bytes]:
         """Pass a file's bytes through, then add it with their size and digest."""
-        offset, digest = self.size, sha256()
+        offset = self.size
+        digest = sha256()
         for piece in pieces:
             digest.update(piece)
             self.size += len(piece)
@@ -267,7 +270,8 @@ class ManifestWriter:
 
     def end(self, notes: Sequence[str] = (), problems: Sequence[str] = ()) -> bytes:
         """Return the last piece: the index and its length."""
-        rows, outside = [], []
+        rows = []
+        outside = []
         for entry in self.entries:
             if self._is_result and entry.path.startswith("/"):
                 outside.append(_row(entry._replace(path=entry.path[1:])))
@@ -287,7 +291,8 @@ class ManifestWriter:
 
 
 def _row(entry: Entry) -> list[object]:
-    path, target = _portable(entry.path), _portable(entry.target)
+    path = _portable(entry.path)
+    target = _portable(entry.target)
     numbers = [entry.mode, entry.time_ns, entry.size, entry.offset]
     kind = entry.kind.value
     row = [path, kind, *numbers, entry.digest, target, entry.base, entry.is_fresh]
@@ -390,7 +395,8 @@ def check_path(path: str) -> str:
 
 def _entry(row: object, inline_end: int) -> Entry:
     fields = _list(row)
-    fixed, optional = fields[:FIXED_FIELDS], fields[FIXED_FIELDS:]
+    fixed = fields[:FIXED_FIELDS]
+    optional = fields[FIXED_FIELDS:]
     path, kind, mode, time_ns, size, offset, digest, target, base, fresh = fixed
     entry = Entry(
         path=check_path(_name(path)),

@@ -39,7 +39,8 @@ class Originals:
         self.table = ReferenceTable(home)
         # All that it knows of and that records name -> the size, or 0 if unreadable.
         self.sizes: dict[str, int] = {}
-        self._on_found, self._on_changed = on_found, on_changed
+        self._on_found = on_found
+        self._on_changed = on_changed
 
     def load(self) -> None:
         """Learn what the table has."""

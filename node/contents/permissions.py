@@ -42,7 +42,8 @@ PROGRAM_MAGICS = (b"\x7fELF", b"#!")
 
 def with_audience(entry: Entry, full: str, status: os.stat_result) -> Entry:
     """Describe the audience of an input, if its mode depends on that."""
-    group, others = status.st_mode >> 3 & 0o7, status.st_mode & 0o7
+    group = status.st_mode >> 3 & 0o7
+    others = status.st_mode & 0o7
     acl = _named_rights(full)
     public = group & others
     for _, rights, _ in acl:
@@ -139,7 +140,8 @@ def changed_mode(entry: Entry, present: int, umask: int) -> int:
         before = (0o777 if entry.kind is Kind.DIRECTORY else 0o666) & ~umask
     elif before == UNKNOWN_MODE:
         return entry.mode
-    gained, lost = entry.mode & ~before, before & ~entry.mode
+    gained = entry.mode & ~before
+    lost = before & ~entry.mode
     if entry.base:
         return (present | gained) & ~lost
     # The task did not see this file, and a local `>` would have kept its mode.

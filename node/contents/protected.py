@@ -38,7 +38,8 @@ class Protected:
 
     def is_private(self, directory: str, name: str) -> bool:
         """Return whether a name in a directory without links must not be collected."""
-        paths, path = self._paths(), os.path.join(directory, name)
+        paths = self._paths()
+        path = os.path.join(directory, name)
         if path in paths.files or path == paths.state:
             return True
         if BOOKKEEPING.fullmatch(name) or name == ".leoronic":

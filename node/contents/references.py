@@ -210,7 +210,8 @@ class ReferenceTable:
                 raise OSError(errno.EIO, f"{self._path}: {error}") from None
 
     def _close(self, is_damaged: bool) -> None:
-        database, self._database = self._database, None
+        database = self._database
+        self._database = None
         if database is not None:
             database.close()
         if is_damaged:

@@ -127,7 +127,8 @@ def write_into(path: str, source: str) -> None:
     """
     from urllib.parse import quote
 
-    deadline, is_locked = time.monotonic() + LOCK_S, False
+    deadline = time.monotonic() + LOCK_S
+    is_locked = False
 
     def on_step(status: int, remaining: int, total: int) -> None:
         nonlocal is_locked

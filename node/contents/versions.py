@@ -41,7 +41,8 @@ def stamp_of(status: os.stat_result | None) -> str:
 
 def versions_of(contents: ContentStore, name: str) -> list[Version]:
     """Return the versions of a name that the store still has, the newest first."""
-    text, key = _read(contents), _short_hash(name).encode("ascii")
+    text = _read(contents)
+    key = _short_hash(name).encode("ascii")
     found: dict[str, Version] = {}
     at = text.rfind(key)
     while at >= 0:

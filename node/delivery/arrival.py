@@ -43,8 +43,12 @@ class Arrival:
     ) -> None:
         if manifest.is_confined:
             origin = origin._replace(is_untrusted=True)
-        self.home, self.top, self.manifest = home, top, manifest
-        self.origin, self.overwrite, self.is_outside = origin, overwrite, is_outside
+        self.home = home
+        self.top = top
+        self.manifest = manifest
+        self.origin = origin
+        self.overwrite = overwrite
+        self.is_outside = is_outside
         self.notes = list(manifest.notes)
         self.problems = list(manifest.problems)
         self.is_whole = True  # false once an entry has been left out
@@ -79,7 +83,8 @@ class Arrival:
         """Outside the directory, a result may change only what its chain has placed."""
         if not self.is_outside:
             return True
-        row, origin = self.delivery_at(full, status), self.origin
+        row = self.delivery_at(full, status)
+        origin = self.origin
         return row is not None and (row.task == origin.task or row.task in origin.after)
 
     def delivery_at(self, full: str, status: os.stat_result) -> Delivered | None:
@@ -108,7 +113,8 @@ class Arrival:
 
     def keep_version(self, full: str, status: os.stat_result, is_leaving: bool) -> None:
         """Keep a file for unfinished tasks, before it loses its name or changes."""
-        origin, contents = self.origin, self.home.contents
+        origin = self.origin
+        contents = self.home.contents
         if not origin.has_others or self.home.kept is None:
             return
         is_in_place = keep_for_tasks(contents, full, status, origin.spent, is_leaving)
@@ -148,7 +154,8 @@ class Arrival:
     def changed_mode(self, entry: Entry, present: int, is_behind_link: bool) -> int:
         """Return the mode for an entry whose name has the mode `present` now."""
         mode = permissions.changed_mode(entry, present, self.origin.umask)
-        present, path = present & 0o777, self.shown(entry.path)
+        present = present & 0o777
+        path = self.shown(entry.path)
         if is_behind_link and entry.reach is Reach.UNLIKELY:
             if mode != present:
                 self.note(f"{path} lies behind a link, and keeps its mode")
@@ -164,7 +171,8 @@ class Arrival:
 
     def change_mode(self, staged: StagedEntry, status: os.stat_result) -> None:
         """Give a file that stays in place, and its logs, the mode of the result."""
-        entry, full = staged.entry, staged.destination
+        entry = staged.entry
+        full = staged.destination
         mode = self.changed_mode(entry, status.st_mode, staged.is_behind_link)
         mode = self.safe_mode(entry, full, mode)
         if mode != status.st_mode & 0o777:

@@ -100,8 +100,12 @@ class Deliveries:
         contents: ContentStore,
         home: DeliverySite,
     ) -> None:
-        self._node, self._loop, self._streams = node, loop, streams
-        self._transfers, self._contents, self._home = transfers, contents, home
+        self._node = node
+        self._loop = loop
+        self._streams = streams
+        self._transfers = transfers
+        self._contents = contents
+        self._home = home
         self._stale = StaleTemporaries(home.journal)
         self._threads: dict[str, DirectoryThread[DeliveryOutcome]] = {}  # by directory
         self._delivered: dict[str, int] = {}  # bytes, by job; the latest is last
@@ -294,7 +298,8 @@ class Deliveries:
         link: Callable[[str, str], bool],
     ) -> Steps[None]:
         """Place the new files outside the directory, and add them to the report."""
-        origin, root = request.origin, _root(request)
+        origin = request.origin
+        root = _root(request)
         is_entitled = origin.may_write_outside and not manifest.is_confined
         rules = self._rules(request) if is_entitled else None
         part = permitted_part(manifest, root, rules, self._home.protected)
@@ -332,7 +337,8 @@ class Deliveries:
     def _staging(self, request: DeliveryRequest, purpose: str) -> Iterator[Staging]:
         # No result can contain a name that follows from its own digest.
         name = f"{purpose} {request.origin.run} {request.manifest[1]}"
-        journal, prefix = self._home.journal, prefix_of(name)
+        journal = self._home.journal
+        prefix = prefix_of(name)
         note = partial(journal.note_staging, request.directory, prefix)
         try:
             with Staging(name, partial(self._copies, request.holders), note) as staging:

@@ -37,7 +37,9 @@ class DeliverySite:
         contents: ContentStore,
         kept: KeptVersions | None = None,
     ) -> None:
-        self.journal, self.protected, self.kept = journal, protected, kept
+        self.journal = journal
+        self.protected = protected
+        self.kept = kept
         self.contents = contents
         self.writers = Writers()
         self._busy: set[str] = set()

@@ -36,9 +36,11 @@ class BatchedDelivery(Generic[T]):
         try:
             self.unsynced = self._steps.throw(failure) if failure else next(self._steps)
         except StopIteration as end:
-            self._outcome, self.is_finished = end.value, True
+            self._outcome = end.value
+            self.is_finished = True
         except Exception as error:  # It must not stop the others.
-            self._outcome, self.is_finished = error, True
+            self._outcome = error
+            self.is_finished = True
 
     def outcome(self) -> T:
         """Return what the generator has returned, or raise its exception."""
@@ -64,7 +66,8 @@ class DirectoryThread(Generic[T]):
     """The thread of one directory. It ends after a short time without work."""
 
     def __init__(self, loop: Loop, on_end: Callable[[], object]) -> None:
-        self._loop, self._on_end = loop, on_end
+        self._loop = loop
+        self._on_end = on_end
         self._thread = loop.thread()
         self._waiting: deque[tuple[BatchedDelivery[T], LoopFuture[None]]] = deque()
         self._is_busy = False
@@ -72,7 +75,8 @@ class DirectoryThread(Generic[T]):
     async def run(self, name: str, steps: Steps[T]) -> T:
         """Run a delivery. Raises RuntimeError if no thread can be started."""
         self._loop.timers.pop(self._end, None)
-        delivery, done = BatchedDelivery(name, steps), LoopFuture[None]()
+        delivery = BatchedDelivery(name, steps)
+        done = LoopFuture[None]()
         self._waiting.append((delivery, done))
         if not self._is_busy:  # Those of the same turn of the loop join it.
             self._loop.timers[self._start] = 0.0
@@ -94,7 +98,8 @@ class DirectoryThread(Generic[T]):
             for _, done in batch.values():
                 self._loop.call(done.settle)
 
-        deliveries, self._is_busy = [each for each, _ in batch.values()], True
+        deliveries = [each for each, _ in batch.values()]
+        self._is_busy = True
         try:
             self._thread.do(partial(run_batch, deliveries), on_done)
         except RuntimeError:  # They have not finished, which `outcome` reports.

@@ -71,9 +71,12 @@ class InPlace:
         status: os.stat_result,
         writers: Sequence[Writer],
     ) -> None:
-        self._arrival, self._staged = arrival, staged
-        self._status, self._writers = status, writers
-        self._entry, self._full = staged.entry, staged.destination
+        self._arrival = arrival
+        self._staged = staged
+        self._status = status
+        self._writers = writers
+        self._entry = staged.entry
+        self._full = staged.destination
         self._state = sqlite_files.state(self._full)
 
     def write(self, back_up: bool, time_ns: int) -> Action | None:
@@ -101,7 +104,8 @@ class InPlace:
         return None
 
     def _is_possible(self, is_database: bool) -> bool:
-        entry, status = self._entry, self._status
+        entry = self._entry
+        status = self._status
         if entry.kind is not Kind.FILE:
             return False
         if status.st_nlink > 1:
@@ -116,7 +120,9 @@ class InPlace:
 
     def _back_up(self) -> str:
         """Copy the file to NAME.~1~, unless a copy exists. Return the note."""
-        arrival, full, status = self._arrival, self._full, self._status
+        arrival = self._arrival
+        full = self._full
+        status = self._status
         with sqlite_files.whole_copy(full, self._staged.temporary + COPY) as copy:
             backups = takewhile(os.path.lexists, numbered(full, BACKUP))
             backup = next((path for path in backups if _is_equal(path, copy)), "")
@@ -137,8 +143,11 @@ class InPlace:
         self._arrival.record(entry, self._full, note)
 
     def _write_file(self, note: str) -> None:
-        arrival, full, size = self._arrival, self._full, self._status.st_size
-        shown, source = arrival.shown(self._entry.path), self._staged.temporary
+        arrival = self._arrival
+        full = self._full
+        size = self._status.st_size
+        shown = arrival.shown(self._entry.path)
+        source = self._staged.temporary
         extends = bool(self._writers) and _begin_alike(full, source, size)
         flags = os.O_RDWR | os.O_NOFOLLOW | (os.O_APPEND if extends else 0)
         with open(os.open(full, flags), "r+b", 0) as file:
@@ -180,7 +189,8 @@ def _overwrite(fd: int, source: str) -> None:
 
 
 def _is_equal(path: str, file: str) -> bool:
-    status, size = os.lstat(path), os.path.getsize(file)
+    status = os.lstat(path)
+    size = os.path.getsize(file)
     is_alike = stat.S_ISREG(status.st_mode) and status.st_size == size
     return is_alike and _begin_alike(path, file, size)
 

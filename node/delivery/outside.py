@@ -22,7 +22,8 @@ def permitted_part(
     manifest: Manifest, root: str, rules: OutsideWrites | None, protected: Protected
 ) -> Manifest:
     """Return the result for `root`, which ends in /. Its problems name the rest."""
-    entries, refused = {}, []
+    entries = {}
+    refused = []
     for path, entry in manifest.outside.items():
         full = root + path
         if entry.kind is Kind.DIRECTORY and os.path.isdir(full):

@@ -103,7 +103,8 @@ class ResultPlacement:
         self._arrival = arrival = Arrival(
             home, top, manifest, origin, overwrite, is_outside
         )
-        self.notes, self.problems = arrival.notes, arrival.problems
+        self.notes = arrival.notes
+        self.problems = arrival.problems
         self.not_removed: list[str] = []
         self.files = arrival.files
         self._directories = Directories(arrival)
@@ -121,7 +122,8 @@ class ResultPlacement:
 
     def steps(self, staging: Staging) -> Steps[None]:
         """Place everything. Raises ContentUnavailable before any file is replaced."""
-        arrival, manifest = self._arrival, self._arrival.manifest
+        arrival = self._arrival
+        manifest = self._arrival.manifest
         changes = self._repository_changes()
         apart = {path for change in changes for path in change.entries}
         entries = [
@@ -150,7 +152,8 @@ class ResultPlacement:
         yield arrival.changed_folders
 
     def _local_times(self) -> dict[str, int]:
-        origin, entries = self._arrival.origin, self._arrival.manifest.entries.values()
+        origin = self._arrival.origin
+        entries = self._arrival.manifest.entries.values()
         # What it ran after may have got this machine's time, and must stay older.
         if origin.after or self._skew_ns or not self._arrival.overwrite:
             return local_times(entries, lambda: self._now_ns)
@@ -234,7 +237,8 @@ class ResultPlacement:
         self, change: RepositoryChange, staging: Staging
     ) -> list[Entry]:
         """Change a repository, or report why not. Return the entries for `_finish`."""
-        arrival, entries = self._arrival, list(change.entries.values())
+        arrival = self._arrival
+        entries = list(change.entries.values())
         with self._noting_problems(Entry(change.root, Kind.DIRECTORY)):
             with arrival.home.locked(real_path(change.full) + "/"):
                 why = change.objection(arrival.origin.added_ns + (self._skew_ns or 0))
@@ -255,7 +259,8 @@ class ResultPlacement:
 
     def _put(self, staging: Staging, staged: StagedEntry, is_there: bool) -> None:
         """Place a file of a repository. Its hard links belong to other clones."""
-        arrival, full = self._arrival, staged.destination
+        arrival = self._arrival
+        full = staged.destination
         status = status_of(full)
         if status is not None and is_there:
             if stat.S_ISREG(status.st_mode) and arrival.may_displace(full, status):
@@ -285,7 +290,8 @@ class ResultPlacement:
             return []
         is_behind_link = self._directories.is_behind_link(parent)
         if self._writes_through(entry, destination):
-            is_behind_link, real = True, real_path(destination)
+            is_behind_link = True
+            real = real_path(destination)
             if entry.reach is not Reach.UNLIKELY and arrival.may_touch(real):
                 destination = real
         temporary = staging.path(
@@ -342,7 +348,9 @@ class ResultPlacement:
     # --- deciding ---------------------------------------------------------------------
 
     def _choose(self, staged: StagedEntry) -> Choice:
-        arrival, entry, full = self._arrival, staged.entry, staged.destination
+        arrival = self._arrival
+        entry = staged.entry
+        full = staged.destination
         status = status_of(full)
         if status is not None and not arrival.overwrite:
             others = takewhile(os.path.lexists, numbered(full, OTHER))
@@ -372,7 +380,9 @@ class ResultPlacement:
         return Choice(Action.YIELD_TO_USER, status)
 
     def _decide(self, staged: StagedEntry, status: os.stat_result) -> Action:
-        arrival, entry, full = self._arrival, staged.entry, staged.destination
+        arrival = self._arrival
+        entry = staged.entry
+        full = staged.destination
         if not arrival.is_replaceable(full, status) or arrival.placed.find(full):
             return Action.SKIP if has_entry(full, entry) else Action.YIELD
         if self._writes_through(entry, full):  # `_stage` has declined to follow it.
@@ -394,7 +404,8 @@ class ResultPlacement:
     def _occupant(
         self, staged: StagedEntry, status: os.stat_result, is_base: bool
     ) -> Occupant:
-        entry, full = staged.entry, staged.destination
+        entry = staged.entry
+        full = staged.destination
         delivered = self._arrival.home.journal.at(full)
         sizes = (entry.size, delivered.size if delivered else None)
         may_match = (
@@ -413,7 +424,8 @@ class ResultPlacement:
     # --- acting -----------------------------------------------------------------------
 
     def _commit(self, staged: StagedEntry, staging: Staging) -> None:
-        arrival, full = self._arrival, staged.destination
+        arrival = self._arrival
+        full = staged.destination
         action, status, writers = self._choose(staged)
         if action is Action.SKIP:
             arrival.note_placed(full)
@@ -445,7 +457,8 @@ class ResultPlacement:
         self, staged: StagedEntry, action: Action, status: os.stat_result
     ) -> bool:
         """Write into a file with hard links if the task did; return whether we did."""
-        arrival, entry = self._arrival, staged.entry
+        arrival = self._arrival
+        entry = staged.entry
         if reaches_hard_links(arrival, staged, status):
             refusal = InPlace(arrival, staged, status, ()).write(
                 action is Action.BACK_UP, self._times[entry.path]
@@ -461,7 +474,9 @@ class ResultPlacement:
     def _replace(
         self, staged: StagedEntry, action: Action, status: os.stat_result | None
     ) -> None:
-        arrival, entry, full = self._arrival, staged.entry, staged.destination
+        arrival = self._arrival
+        entry = staged.entry
+        full = staged.destination
         backup = note = ""
         if action is Action.BACK_UP:
             backup = arrival.free_name(entry, full, BACKUP)
@@ -501,7 +516,8 @@ class ResultPlacement:
         status: os.stat_result | None,
         who: str = "",
     ) -> None:
-        arrival, entry = self._arrival, staged.entry
+        arrival = self._arrival
+        entry = staged.entry
         other = arrival.free_name(entry, staged.destination, OTHER)
         note = arrival.describe(action, entry, other, who)
         self._set_attributes(staged, status, entry.mode)
@@ -511,12 +527,15 @@ class ResultPlacement:
         arrival.note(note)
 
     def _refresh(self, staged: StagedEntry, status: os.stat_result) -> None:
-        arrival, entry, full = self._arrival, staged.entry, staged.destination
+        arrival = self._arrival
+        entry = staged.entry
+        full = staged.destination
         if entry.kind is Kind.FILE:
             arrival.change_mode(staged, status)
         if not (staged.is_behind_link and entry.reach is Reach.UNLIKELY):
             set_time(full, self._times[entry.path], is_link=entry.kind is Kind.LINK)
-        provenance, before = Provenance.USER, arrival.home.journal.at(full)
+        provenance = Provenance.USER
+        before = arrival.home.journal.at(full)
         if before is not None and before.version == entry.version:
             provenance = before.provenance
         if provenance is Provenance.LEFTOVER and arrival.origin.succeeded:
@@ -528,7 +547,9 @@ class ResultPlacement:
         self, staged: StagedEntry, occupant: os.stat_result | None, limit: int = 0o777
     ) -> None:
         """Prepare a staged entry; it takes after a file that has its name."""
-        arrival, entry, temporary = self._arrival, staged.entry, staged.temporary
+        arrival = self._arrival
+        entry = staged.entry
+        temporary = staged.temporary
         set_time(temporary, self._times[entry.path], is_link=entry.kind is Kind.LINK)
         if entry.kind is not Kind.FILE:
             return

@@ -66,7 +66,8 @@ def _is_repository(top: str, root: str, entries: dict[str, Entry]) -> bool:
 
 def set_apart(manifest: Manifest, top: str) -> Manifest:
     """For leoronic_get: move the changes to each existing repository to NAME.1."""
-    entries, notes = dict(manifest.entries), list(manifest.notes)
+    entries = dict(manifest.entries)
+    notes = list(manifest.notes)
     for root, own in by_repository(manifest, top).items():
         written = {
             p[len(root) :]: e for p, e in own.items() if e.kind is not Kind.REMOVED
@@ -93,10 +94,12 @@ class RepositoryChange:
     """The entries of an arrival at and below one root."""
 
     def __init__(self, arrival: Arrival, root: str, entries: dict[str, Entry]) -> None:
-        self.root, self.entries = root, entries
+        self.root = root
+        self.entries = entries
         self.full = os.path.join(arrival.top, root)
         self.staged: dict[str, str] = {}  # temporary paths, by entry
-        self._arrival, self._kind = arrival, repositories.kind_of(root)
+        self._arrival = arrival
+        self._kind = repositories.kind_of(root)
         self._store = f"{root}/{self._kind.store}"
         self._caches = tuple(f"{root}/{name}/" for name in self._kind.caches)
         own = entries.get(root)
@@ -116,7 +119,8 @@ class RepositoryChange:
 
     def objection(self, added_ns: int) -> str:
         """Return why nothing may change, or ''. The time is by the disk's clock."""
-        arrival, entries = self._arrival, self.entries.values()
+        arrival = self._arrival
+        entries = self.entries.values()
         self._pending = [entry for entry in entries if not self._has_arrived(entry)]
         if not self._pending:
             return ""
@@ -194,8 +198,10 @@ class RepositoryChange:
         return git_index.listing_at(full) == git_index.listing_at(staged)
 
     def _obstacle(self, entry: Entry) -> str:
-        arrival, full = self._arrival, self.at(entry.path)
-        shown, status = arrival.shown(entry.path), status_of(full)
+        arrival = self._arrival
+        full = self.at(entry.path)
+        shown = arrival.shown(entry.path)
+        status = status_of(full)
         is_behind_link = full != os.path.join(arrival.top, entry.path)
         if not arrival.may_touch(full) or arrival.home.protected.covers(full):
             return f"this job may not write to {shown}"
@@ -289,7 +295,8 @@ class RepositoryChange:
             sync_all(arrival.changed_folders)
         for entry in sorted(entries, key=self._order, reverse=True):
             full = self.at(entry.path)
-            status, result = status_of(full), arrival.placed.find(full)
+            status = status_of(full)
+            result = arrival.placed.find(full)
             if status is None or sqlite_files.is_database(
                 sqlite_files.database_of(full)
             ):

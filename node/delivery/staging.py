@@ -61,7 +61,8 @@ class Staging:
         on_folder: Callable[[str], None] = lambda folder: None,
     ) -> None:
         self.prefix = prefix_of(name)
-        self._copies, self._on_folder = copies, on_folder
+        self._copies = copies
+        self._on_folder = on_folder
         # Gives a content a path without writing it, and returns whether it could.
         self.link: Callable[[str, str], bool] = lambda digest, path: False
         self._changed = ""

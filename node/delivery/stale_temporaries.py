@@ -33,7 +33,8 @@ class StaleTemporaries:
     """What earlier processes of this node have left."""
 
     def __init__(self, journal: Journal) -> None:
-        self._journal, self._started_ns = journal, time.time_ns()
+        self._journal = journal
+        self._started_ns = time.time_ns()
         self._temporaries_in = lru_cache(LISTINGS_MAX)(_temporaries_in)
 
     def remove_listed(self, directory: str) -> None:

@@ -66,7 +66,8 @@ class Unpacker:
             self._top = os.path.realpath(top)
         self._part = os.path.join(self._top, PART_PREFIX + os.urandom(8).hex())
         self._ledger = os.path.join(self._top, ledger)
-        self._protected, self._writers = protected, Writers()
+        self._protected = protected
+        self._writers = Writers()
         self._placed: dict[str, tuple[int, int]] = {}  # path -> size and time
         with open(self._ledger, "a+", encoding="ascii", errors="replace") as file:
             file.seek(0)
@@ -97,13 +98,15 @@ class Unpacker:
             discard(self._part)
 
     def _take_members(self, archive: TarFile) -> None:
-        previous, problem = None, ""
+        previous = None
+        problem = ""
         for member in iter(archive.next, None):
             # Before Python 3.13, no option stops tarfile from keeping every header.
             archive.members.clear()  # type: ignore[attr-defined]
             if previous is not None and member.name != previous.name:
                 self._finish(previous, problem)
-            previous, problem = member, ""
+            previous = member
+            problem = ""
             if member.isreg():
                 problem = self._write_part(
                     cast("IO[bytes]", archive.extractfile(member))
@@ -146,7 +149,8 @@ class Unpacker:
     def _place(self, member: TarInfo, time_ns: int) -> None:
         from filecmp import cmp
 
-        path, full = member.name, self._full(member.name)
+        path = member.name
+        full = self._full(member.name)
         status = status_of(full)
         is_ours = self._is_ours(path)
         if (

@@ -32,7 +32,8 @@ def pack_directory(
 
     `known` has their size and time, by path. What is private is left out silently.
     """
-    top, files = os.path.realpath(top), 0
+    top = os.path.realpath(top)
+    files = 0
     pending = [""]
     while pending:
         prefix = pending.pop()
@@ -47,7 +48,8 @@ def pack_directory(
         for name in names:
             if protected.is_private(directory, name):
                 continue
-            path, full = prefix + name, os.path.join(directory, name)
+            path = prefix + name
+            full = os.path.join(directory, name)
             try:
                 status = os.lstat(full)
                 yield from _member(full, path, status, known.get(path))
@@ -65,11 +67,13 @@ def pack_directory(
 def pack_file(full: str, path: str) -> Iterator[bytes]:
     """Yield one file, which the other end is to place at `path`."""
     with open(full, "rb") as file:
-        before, problem = os.fstat(file.fileno()), ""
+        before = os.fstat(file.fileno())
+        problem = ""
         size = before.st_size
         yield _header(path, FILE, before, time=before.st_mtime_ns)
         for offset in range(0, size, PIECE_BYTES):
-            promised, piece = min(PIECE_BYTES, size - offset), b""
+            promised = min(PIECE_BYTES, size - offset)
+            piece = b""
             try:
                 piece = file.read(promised)
             except OSError as error:

@@ -38,8 +38,10 @@ class WorkingDirectory:
     def __init__(
         self, loop: Loop, streams: Streams, directory: str, protected: Protected
     ) -> None:
-        self._loop, self._streams = loop, streams
-        self._directory, self._protected = directory, protected
+        self._loop = loop
+        self._streams = streams
+        self._directory = directory
+        self._protected = protected
         loop.in_thread(self._clean)
         streams.handlers[Service.COLLECT] = self._serve_directory
         streams.handlers[Service.RECEIVE] = self._receive

@@ -39,7 +39,8 @@ class Inotify:
         """Yield the mask of each event so far, and its label followed by its name."""
         while True:
             try:
-                data, offset = os.read(self.fd, READ_BYTES), 0
+                data = os.read(self.fd, READ_BYTES)
+                offset = 0
             except BlockingIOError:
                 return
             while offset < len(data):

@@ -15,7 +15,8 @@ def boot_id() -> str:
 
 def mount_sources() -> dict[str, str]:
     """Return, by mount point, texts that are equal where the same files are mounted."""
-    sources, machine = {}, boot_id()
+    sources = {}
+    machine = boot_id()
     for line in os.fsdecode(read_kernel_file("/proc/self/mountinfo")).splitlines():
         first, _, second = line.partition(" - ")
         device, root, point = first.split(" ")[2:5]

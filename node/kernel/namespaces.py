@@ -50,7 +50,8 @@ def call(name: str, *arguments: str | int | None) -> None:
 
 def make_namespaces(ids: tuple[int, int] | None) -> None:
     """Get mounts of our own; with a user and a group id, a user namespace too."""
-    uid, gid = os.geteuid(), os.getegid()
+    uid = os.geteuid()
+    gid = os.getegid()
     call("unshare", CLONE_NEWNS | (0 if ids is None else CLONE_NEWUSER))
     if ids is not None:
         maps = f"{ids[0]} {uid} 1", f"{ids[1]} {gid} 1"
@@ -185,7 +186,8 @@ class ViewClient:
         self._server = server
         self._is_visiting = False
         self._root = ""  # of the thread that is in a view
-        self._entered, self._left = threading.Lock(), threading.Lock()
+        self._entered = threading.Lock()
+        self._left = threading.Lock()
         self._entered.acquire()  # Each is released to wake the other thread.
         self._left.acquire()
         try:  # Before Python 3.9, the end of a thread would load it from the view.

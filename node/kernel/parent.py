@@ -264,7 +264,9 @@ class Parent:
     """Runs one task after another."""
 
     def __init__(self, bash: str, mark: int, umask: int) -> None:
-        self._bash, self._mark, self._umask = bash, mark, umask
+        self._bash = bash
+        self._mark = mark
+        self._umask = umask
         self._node = socket.socket(fileno=0)
         self._environ = original_environ()
         self._is_reaper = prctl(PR_SET_CHILD_SUBREAPER, 1)
@@ -279,7 +281,8 @@ class Parent:
         self._status: int | None = None  # of the bash, until that is reported
         self._programs: dict[bytes, str] = {}  # where they are, in the batch's view
         self._noted: list[int] = []  # signals, likewise
-        self._cpu_s, self._peak_bytes = 0.0, 0
+        self._cpu_s = 0.0
+        self._peak_bytes = 0
 
     def serve(self) -> None:
         """Serve requests until the node closes the socket or dies."""
@@ -347,7 +350,9 @@ class Parent:
         return self._shell != 0 or self._status is not None
 
     def _spawn(self, task: Task, environ: Environ, fds: list[int]) -> None:
-        self._cpu_s, self._peak_bytes, self._status = 0.0, 0, None
+        self._cpu_s = 0.0
+        self._peak_bytes = 0
+        self._status = None
         command, variables, is_plain = task
         environ.update(variables)
         if is_plain and self._spawn_plain(command.split(), environ, fds):
@@ -457,7 +462,8 @@ class Parent:
         (stdin, leash, _), printed = fds, 0
         for number, task in enumerate(tasks):
             pipes = [*os.pipe(), *os.pipe()]
-            readers, writers = pipes[::2], pipes[1::2]
+            readers = pipes[::2]
+            writers = pipes[1::2]
             try:
                 at, began = time.time(), time.clock_gettime(CLOCK_BOOTTIME)
                 self._spawn(task, environ, [stdin, writers[0], writers[is_apart]])
@@ -489,7 +495,8 @@ class Parent:
                 continue
             if ready != [self._signals]:
                 return False
-            has_children, status = self._look(), self._status
+            has_children = self._look()
+            status = self._status
             if self._noted or (status is not None and has_children):
                 return False
             if (
@@ -518,7 +525,8 @@ class Parent:
                 lines.append("exited %d %s" % (self._status, usage))
             if self._is_reaper and not has_children:
                 lines.append("gone " + usage)
-            self._status, self._noted = None, []
+            self._status = None
+            self._noted = []
             self._reply(lines)
             if not has_children:
                 return
@@ -529,7 +537,8 @@ class Parent:
 
     def _look(self) -> bool:
         """Note signals and the end of bash; return whether any child is left."""
-        signals, has_children = self._received_signals(), self._reap()
+        signals = self._received_signals()
+        has_children = self._reap()
         if self._status is not None:  # It may have sent one just before it ended.
             signals += self._received_signals()
             has_children = has_children and self._reap()  # That took any SIGCHLD.
@@ -554,14 +563,17 @@ class Parent:
             self._cpu_s += usage.ru_utime + usage.ru_stime
             self._peak_bytes = max(self._peak_bytes, usage.ru_maxrss << 10)
             if pid == self._shell:
-                self._shell, self._status = 0, status
+                self._shell = 0
+                self._status = status
 
     def _abandon(self) -> None:
         """End a task that cannot be reported."""
         self._kill_everything()
         if self._renamer is not None:
             self._renamer.end()
-        self._shell, self._status, self._noted = 0, None, []
+        self._shell = 0
+        self._status = None
+        self._noted = []
 
     def _kill_everything(self) -> None:
         """Kill the children, then the orphans that this leaves, and so on."""

@@ -174,7 +174,8 @@ class ProcessTable:
         return [p for p in self._with_descendants(tops) if p.pid != parent]
 
     def _with_descendants(self, tops: list[Process]) -> list[Process]:
-        ordered, seen = list(tops), {process.pid for process in tops}
+        ordered = list(tops)
+        seen = {process.pid for process in tops}
         for process in ordered:  # It grows as we go.
             for child in self._children.get(process.pid, ()):
                 if child.pid not in seen:
@@ -187,7 +188,8 @@ def _families(parents: Sequence[int]) -> list[int]:
     """Return some processes and their descendants; [] if the kernel lists none."""
     if not (parents and os.path.exists("/proc/thread-self/children")):
         return []
-    pids, seen = list(parents), set(parents)
+    pids = list(parents)
+    seen = set(parents)
     for pid in pids:  # It grows as we go.
         with suppress(OSError):
             for thread in os.listdir("/proc/%d/task" % pid):

@@ -81,7 +81,8 @@ def listen(instructions: bytes = b"") -> int:
 
     Raises OSError. A process can have only one, which WSL2 or a container may own.
     """
-    machine, is_wide = os.uname().machine, struct.calcsize("P") == 8
+    machine = os.uname().machine
+    is_wide = struct.calcsize("P") == 8
     rules = ctypes.create_string_buffer(instructions or _filter())
     program = struct.pack("HP", len(rules) // 8, ctypes.addressof(rules))
     number = errno.ENOSYS
@@ -129,7 +130,8 @@ def _is_being_written(path: str) -> bool:
 
 def _places_in_use(pid: int) -> set[str]:
     """Return the directories that the processes of a view are in, or have open."""
-    view, places = os.readlink(f"/proc/{pid}/ns/mnt"), set()
+    view = os.readlink(f"/proc/{pid}/ns/mnt")
+    places = set()
     for each in (f"/proc/{name}" for name in os.listdir("/proc") if name.isdigit()):
         try:
             is_inside = os.readlink(f"{each}/ns/mnt") == view
@@ -172,7 +174,8 @@ class TreeCopy:
     """A tree under a second name. `may_take` is asked about each entry's status."""
 
     def __init__(self, may_take: Callable[[os.stat_result], bool], links: bool) -> None:
-        self._may_take, self._links = may_take, links
+        self._may_take = may_take
+        self._links = links
         self._copies: dict[tuple[int, int], str] = {}  # of files with several names
 
     def make(self, source: str, copy: str) -> None:
@@ -259,7 +262,8 @@ class Renamer:
                 lines.append("unrenamed " + " ".join(name.given.split()))
             for name, _ in self._refused:
                 name.close()
-            self._refused, self._was_interrupted = [], False
+            self._refused = []
+            self._was_interrupted = False
         return lines
 
     def _forget_moved(self) -> None:
@@ -300,7 +304,8 @@ class Renamer:
         _, at, with_flags = CALLS[kind]
         if call not in (at, with_flags):
             words = AT_FDCWD, words[0], AT_FDCWD, words[1]
-        flags, error = words[4] % 2**32 if call == with_flags else 0, BY_KERNEL
+        flags = words[4] % 2**32 if call == with_flags else 0
+        error = BY_KERNEL
         names: list[Name] = []
         try:
             if self._has_own_root and os.stat(f"/proc/{pid}").st_uid == os.geteuid():

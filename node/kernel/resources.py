@@ -60,7 +60,8 @@ def oom_kills() -> int:
 def machine_memory() -> MachineMemory:
     """Measure the whole machine's memory, whatever the limits of this process."""
     *memory_kib, swap_kib = read_numbers(MEMINFO, "MemTotal|MemAvailable|SwapFree")
-    total, available = memory_kib[0] << 10, memory_kib[-1] << 10
+    total = memory_kib[0] << 10
+    available = memory_kib[-1] << 10
     # Old kernels have only the total, which then counts as available.
     available = min(available + _spare_zfs_cache(total), total)
     return MachineMemory(total, available, swap_kib << 10)

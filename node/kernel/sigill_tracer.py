@@ -89,7 +89,8 @@ def main(parent: int, level: int) -> None:
             return
         if not os.WIFSTOPPED(status):
             continue
-        event, number = status >> 16, os.WSTOPSIG(status)
+        event = status >> 16
+        number = os.WSTOPSIG(status)
         is_refused = event == EVENT_EXEC and not may_start(thread, level)
         if is_refused or (number == signal.SIGILL and not event):
             report("illegal", os.path.basename(program_of(thread)))

@@ -40,7 +40,8 @@ def read_archive(source: Source) -> Manifest:
 
     archive = Manifest(source, {})
     entries: dict[str, Entry] = {}
-    notes, problems = [], []
+    notes = []
+    problems = []
     try:
         for member in _members(source):
             comment = json.loads(member.pax_headers["comment"])

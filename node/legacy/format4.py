@@ -16,7 +16,8 @@ def result_of_full_view(manifest: Manifest) -> Manifest:
     """Return the result of a run in a full view, of any format, with its `outside`."""
     if manifest.is_marked:
         return manifest
-    inside, outside = {}, {}
+    inside = {}
+    outside = {}
     for path, entry in manifest.entries.items():
         top, _, rest = path.partition("/")
         if top != OUTSIDE_FOLDER:

@@ -54,7 +54,9 @@ def networks(table: str = "/proc/net/route") -> list[tuple[str, str]]:
     routes.sort(key=lambda r: (not r[0].startswith(CARDS), r[0] not in defaults))
     found = []
     for route in routes:
-        target, gateway, mask = int(route[1], 16), route[2], int(route[7], 16)
+        target = int(route[1], 16)
+        gateway = route[2]
+        mask = int(route[7], 16)
         # A VPN may replace the default route by two halves; no LAN is larger than a /8.
         if gateway == UNSPECIFIED and 8 <= bin(mask).count("1") < 32:
             everybody = target | ~mask & 0xFFFFFFFF
@@ -93,8 +95,12 @@ class Beacons:
         kind: int,
     ) -> None:
         """`keys` returns those of our cookies. OSError: the port is taken."""
-        self._loop, self._on_hint, self._keys = loop, on_hint, keys
-        self._node, self._port, self._kind = bytes.fromhex(node), port, kind
+        self._loop = loop
+        self._on_hint = on_hint
+        self._keys = keys
+        self._node = bytes.fromhex(node)
+        self._port = port
+        self._kind = kind
         self.heard: dict[str, float] = {}  # when each address was last reported
         # Ghosts use the same port, because a firewall may open only this one.
         self._sock = bound(socket.SOCK_DGRAM, "", port)
@@ -118,7 +124,8 @@ class Beacons:
         messages.append((self._kind, newest))
         for _, broadcast in networks():
             for kind, key in messages:
-                magic, cluster = MAGICS[key.is_stretched], key.fingerprint
+                magic = MAGICS[key.is_stretched]
+                cluster = key.fingerprint
                 beacon = BEACON.pack(magic, kind, cluster, self._node, self._port)
                 with suppress(OSError):  # That network is down at the moment.
                     self._sock.sendto(beacon, (broadcast, self._port))

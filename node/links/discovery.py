@@ -136,8 +136,11 @@ class Links:
         # Called with a link that this end has dialled, once it is in use.
         self.on_contact: Callable[[net.Link], object] = lambda link: None
         self.is_vacated: Callable[[str], bool] = lambda address: False
-        self._loop, self._core, self._owner = loop, core, owner
-        self._keyring, self._config = keyring, config
+        self._loop = loop
+        self._core = core
+        self._owner = owner
+        self._keyring = keyring
+        self._config = config
         self._me = net.PeerHello(core.me.node_id, core.me.writer)
         self._open: dict[net.Link, None] = {}  # every connection, the oldest first
         self._unmet: dict[str, NoLink] = {}  # by address
@@ -162,7 +165,8 @@ class Links:
         self, members: dict[str, str], contacts: Mapping[str, str] | None = None
     ) -> None:
         """Replace the members' addresses, by node id, and the contacts, by address."""
-        self._members, self._contacts = members, contacts or {}
+        self._members = members
+        self._contacts = contacts or {}
         self._update_targets()
 
     def _update_targets(self) -> None:
@@ -242,7 +246,8 @@ class Links:
         return self._trials.setdefault(self._connect(address), LoopFuture())
 
     def _connect(self, address: str) -> net.Link:
-        codec, config = self._keyring.codec(self._me, is_client=True), self._config
+        codec = self._keyring.codec(self._me, is_client=True)
+        config = self._config
         link = net.dial(self._loop, self, address, config.port, codec, config.address)
         self._open[link] = None
         return link
@@ -325,7 +330,8 @@ class Links:
         self, address: str, how: str, why: LinkProblem, mismatch: Mismatch | None = None
     ) -> None:
         """Remember why an address has no link. Report a node that cannot join, once."""
-        former, now = self._unmet.get(address), self._loop.clock()
+        former = self._unmet.get(address)
+        now = self._loop.clock()
         if former and former.how in REPORTED and now < former.at + UNMET_S:
             if how in UNANSWERED:
                 return  # A busy node misses a dial, and is still the same node.

@@ -46,8 +46,10 @@ class DirectLink:
         self.links: dict[str, net.Link] = {}  # at most one is authenticated
         self.streams = Streams(me, loop, self.links, self)
         self.is_up: LoopFuture[bool] = LoopFuture()
-        self.is_closed, self.used_at = False, loop.clock()
-        self._loop, self._me = loop, me
+        self.is_closed = False
+        self.used_at = loop.clock()
+        self._loop = loop
+        self._me = me
         self._link: net.Link | None = None
 
     def add(self, link: net.Link) -> None:
@@ -58,7 +60,8 @@ class DirectLink:
 
     def close(self) -> None:
         """End the direct link, and whatever it still carries."""
-        self._link, self.is_closed = None, True
+        self._link = None
+        self.is_closed = True
         self._loop.timers.pop(self._beat, None)
         self._loop.timers.pop(self.close, None)
         while self.links:
@@ -130,8 +133,12 @@ class DirectLinks:
         address: str,
         announced: Callable[[], str],
     ) -> None:
-        self._loop, self._streams, self._me = streams.loop, streams, me
-        self._codec, self._address, self._announced = codec, address, announced
+        self._loop = streams.loop
+        self._streams = streams
+        self._me = me
+        self._codec = codec
+        self._address = address
+        self._announced = announced
         self._dialled: dict[str, LoopFuture[DirectLink | None]] = {}  # by node
         self._failures = 0
         streams.handlers[Service.DIRECT_LINK] = self._accept
@@ -158,26 +165,27 @@ class DirectLinks:
     async def _dial(self, node: str, outcome: LoopFuture[DirectLink | None]) -> None:
         self._loop.timers.setdefault(self._forget, self._loop.clock() + RETRY_S)
         try:
-            direct_link, self._failures = await self.open(node), 0
+            direct_link = await self.open(node)
+            self._failures = 0
         except OSError as error:
             self._failures += isinstance(error, ConnectionError)
             return outcome.resolve(None)
         outcome.resolve(direct_link)
 
     def _forget(self) -> None:
-        self._dialled, self._failures = {}, 0
+        self._dialled = {}
+        self._failures = 0
 
     async def open(self, node: str) -> DirectLink:
         """Return a new direct link to another ghost, or raise OSError."""
         answer = await self._streams.ask(node, Service.DIRECT_LINK, ASK_S)
-        address, port = answer.get("address"), answer.get("port")
+        address = answer.get("address")
+        port = answer.get("port")
         if not (isinstance(address, str) and isinstance(port, int)):
             raise OSError("it offers no direct link")
         socket.inet_aton(address)  # A name would be looked up, which blocks.
-        direct_link, codec = (
-            DirectLink(self._loop, self._me.node),
-            self._codec(self._me, True),
-        )
+        direct_link = DirectLink(self._loop, self._me.node)
+        codec = self._codec(self._me, True)
         link = net.dial(self._loop, direct_link, address, port, codec, self._address)
         direct_link.add(link)
         if not await direct_link.is_up:
@@ -186,7 +194,8 @@ class DirectLinks:
 
     async def _accept(self, stream: Stream) -> None:
         """Open a port, name it, and let the first node that authenticates fetch."""
-        loop, direct_link = self._loop, DirectLink(self._loop, self._me.node)
+        loop = self._loop
+        direct_link = DirectLink(self._loop, self._me.node)
         direct_link.streams.handlers.update(
             {s: self._streams.handlers[s] for s in SERVED}
         )

@@ -85,7 +85,9 @@ class Keyring:
         self.newest = secret
         self.problem = ""  # why the newest could not be saved
         self._expiry: dict[bytes, float] = {}  # of former cookies, the latest first
-        self._loop, self._owner, self._places = loop, owner, places
+        self._loop = loop
+        self._owner = owner
+        self._places = places
         self._path = os.path.join(home, LIST_NAME)
         self._writer = loop.thread()
         self._pending_saves = 0
@@ -141,7 +143,8 @@ class Keyring:
 
     def on_frame(self, peer: str, fields: net.Fields) -> None:
         """Handle a COOKIE frame. KeyError, TypeError, ValueError: it is malformed."""
-        secret, grace_s = str(fields["cookie"]).encode("ascii"), float(fields["grace"])
+        secret = str(fields["cookie"]).encode("ascii")
+        grace_s = float(fields["grace"])
         if not _serial(secret) or not 0 <= grace_s <= GRACE_S_MAX:
             raise ValueError("not a cookie that a node has created")
         if _serial(secret) > _serial(self.newest) + SERIAL_LEAD_MAX:
@@ -156,7 +159,8 @@ class Keyring:
         is_newer = rank(secret) > rank(self.newest)
         superseded = secret
         if is_newer:
-            superseded, self.newest = self.newest, secret
+            superseded = self.newest
+            self.newest = secret
         expiry = {superseded: self._loop.clock() + grace_s, **self._expiry}
         self._expiry = dict(list(expiry.items())[: wire.COOKIES_MAX - 1])
         self._save()

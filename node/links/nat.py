@@ -24,7 +24,9 @@ class NatDetector:
         links: Mapping[str, net.Link],
         on_verdict: Callable[[bool], object],
     ) -> None:
-        self._streams, self._links, self._on_verdict = streams, links, on_verdict
+        self._streams = streams
+        self._links = links
+        self._on_verdict = on_verdict
         self._is_translated: dict[str, bool] = {}  # by the name of a dialled link
         streams.handlers[Service.ORIGIN] = self._tell_origin
 

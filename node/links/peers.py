@@ -41,7 +41,9 @@ class Peers:
         on_change: Callable[[], object],
     ) -> None:
         self.failures: dict[str, str] = {}  # names that could not be resolved, and why
-        self._loop, self._is_linked, self._on_change = loop, is_linked, on_change
+        self._loop = loop
+        self._is_linked = is_linked
+        self._on_change = on_change
         self._literal = [entry for entry in entries if is_unicast(entry)]
         self._resolved: dict[str, list[str]] = {
             entry: [] for entry in entries if not is_unicast(entry)

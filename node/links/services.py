@@ -29,7 +29,8 @@ class Service(str, Enum):
     def __new__(cls, name: str, pilot: PilotAccess = PilotAccess.NONE) -> Service:
         """Make a member that is equal to its name on the wire."""
         service = str.__new__(cls, name)
-        service._value_, service.pilot = name, pilot
+        service._value_ = name
+        service.pilot = pilot
         return service
 
     def __str__(self) -> str:

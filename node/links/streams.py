@@ -114,7 +114,8 @@ class LinkSpeed:
         if seconds > 0 and (size >= BURST_BYTES_MIN or seconds >= BURST_S_MIN):
             now = self.timed_at = clock()
             if size / seconds > self.bytes_s or now > self._best_at + SPEED_MEMORY_S:
-                self.bytes_s, self._best_at = size / seconds, now
+                self.bytes_s = size / seconds
+                self._best_at = now
 
 
 UNTIMED = LinkSpeed()
@@ -124,14 +125,17 @@ class Stream:
     """One end of a stream. `error` is None while more may come, then '' or a reason."""
 
     def __init__(self, streams: Streams, to: str, me: str, n: int, patience: float):
-        self.to, self.me, self.n = to, me, n
+        self.to = to
+        self.me = me
+        self.n = n
         self.error: str | None = None
         self.patience = patience
         self.out = memoryview(b"")  # written, and waiting for the window
         self.window_max = WINDOW_BYTES_MAX
         # Called with the number of bytes that the other end has newly read.
         self.on_progress: Callable[[int], object] = lambda size: None
-        self._streams, self._loop = streams, streams.loop
+        self._streams = streams
+        self._loop = streams.loop
         self._way = streams.way_to(to)
         self._heard_at = clock()
         self._unread: list[bytes] = []
@@ -192,7 +196,8 @@ class Stream:
 
     def write(self, data: bytes, then: Callable[[], object] | None = None) -> None:
         """Send bytes. More may follow once `then` is called, when `out` is empty."""
-        self.out, self._writer = memoryview(data), then
+        self.out = memoryview(data)
+        self._writer = then
         self._flush()
 
     def send(self, pieces: Iterator[bytes]) -> None:
@@ -273,20 +278,23 @@ class Stream:
         self._unread.clear()
         if self.error is None:
             self._send_frame("MORE", taken=self._received)
-        reader, self._reader = self._reader, None
+        reader = self._reader
+        self._reader = None
         reader(data)
 
     def _flush(self) -> None:
         """Send as much of `out` as the window allows."""
         window = min(self._window, self.window_max)
         size = min(max(window // 4, PIECE_BYTES), PIECE_BYTES_MAX)
-        start, began = self._sent, clock()
+        start = self._sent
+        began = clock()
         while self._is_open and (self.out or self._is_ending):
             if self._sent >= self._acknowledged + window:
                 if self._full is None and window == self._window:
                     self._full = ByteMark(self._sent, clock())
                 break
-            body, self.out = bytes(self.out[:size]), self.out[size:]
+            body = bytes(self.out[:size])
+            self.out = self.out[size:]
             if self.out or not self._is_ending:
                 self._send_frame("DATA", at=self._sent, body=body)
                 self._sent += len(body)
@@ -299,7 +307,8 @@ class Stream:
             self._burst = Burst(start, self._sent, began)
         is_held = self.out or self._acknowledged < self._awaited
         if self._writer is not None and not (is_held and self._is_open):
-            writer, self._writer = self._writer, None
+            writer = self._writer
+            self._writer = None
             writer()
 
     def _finish(self, error: str) -> None:
@@ -329,7 +338,8 @@ def _gather(pieces: Iterator[bytes]) -> bytes:
     An empty piece means that the next one may take a while, so it ends the gathering.
     """
     gathered: list[bytes] = []
-    size, until = 0, clock() + QUICK_S
+    size = 0
+    until = clock() + QUICK_S
     for piece in pieces:
         gathered.append(piece)
         size += len(piece)
@@ -352,7 +362,9 @@ class Streams:
         self.direct_link_to: Callable[[str], Awaitable[Streams]] | None = None
         self.ends: dict[tuple[str, int], Stream] = {}  # open ones, by node and number
         self.speeds: dict[str, LinkSpeed] = {}  # by node; the latest timed is last
-        self._me, self._links, self._router = me, links, router
+        self._me = me
+        self._links = links
+        self._router = router
         self._windows: dict[str, ByteMark] = {}  # the latest reached, by node
         # Random, because answers to a previous process may still arrive.
         self._count = int.from_bytes(os.urandom(4), "big")
@@ -398,7 +410,8 @@ class Streams:
             self.on_frame("", "END", dict(back, error=error, body=b""))
 
     def _handle(self, kind: str, fields: Fields) -> None:
-        sender, number = fields["by"], -fields["n"]
+        sender = fields["by"]
+        number = -fields["n"]
         if kind == "OPEN":
             stream = Stream(self, sender, fields["to"], number, SERVER_WAIT_S)
             self.ends[sender, number] = stream

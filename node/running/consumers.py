@@ -55,7 +55,9 @@ class Consumers:
         paths = (f"/proc/{process.pid}/io" for process in consumers)
         written = sum(sum(read_numbers(path, "wchar")) for path in paths)
         if written != self._written or abs(cpu_s - self._cpu_s) >= BUSY_CPU_S:
-            self._busy_at_s, self._cpu_s, self._written = waited_s, cpu_s, written
+            self._busy_at_s = waited_s
+            self._cpu_s = cpu_s
+            self._written = written
         return waited_s < min(self._busy_at_s + IDLE_S, self._until_s)
 
 

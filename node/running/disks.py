@@ -75,8 +75,11 @@ class DiskWatch:
         # Called in the thread; it raises OSError if the store has no room for a task.
         self.check_room: Callable[[], None] = lambda: None
         self._printed_bytes = 0  # since the last inspection began
-        self._loop, self._on_trouble = loop, on_trouble
-        self._work, self._state, self._store = work, state, store
+        self._loop = loop
+        self._on_trouble = on_trouble
+        self._work = work
+        self._state = state
+        self._store = store
         self._thread = loop.thread()
         self._inspected = Event(loop.timers)
         self._inspected_at = self._counted_at = -NEVER
@@ -98,7 +101,8 @@ class DiskWatch:
 
     async def make_room(self, size: int) -> None:
         """Evict stored files, if a task that needs this many bytes is short of room."""
-        latest, wanted = self.latest, size + FREE_BYTES
+        latest = self.latest
+        wanted = size + FREE_BYTES
         if latest.reclaimable and latest.free_disk - latest.reclaimable < wanted:
             await self._thread.submit(self._store.make_room, wanted, 0.0)
             self._inspected_at = self._counted_at = -NEVER
@@ -149,11 +153,13 @@ class DiskWatch:
     async def _inspect_in_thread(self) -> None:
         self._has_returned = False
         inspection = self._thread.submit(self._inspect_and_note)
-        self._is_inspecting, self._printed_bytes = True, 0
+        self._is_inspecting = True
+        self._printed_bytes = 0
         self._cpu_s, self._give_up_at = -1.0, clock() + ANSWER_S + MOVING_S
         self._loop.timers[self._on_hang] = clock() + ANSWER_S / 2
         try:
-            self.latest, trouble = await inspection, ""
+            self.latest = await inspection
+            trouble = ""
         except Exception as error:
             trouble = describe(error)
         self._loop.timers.pop(self._on_hang, None)
@@ -162,7 +168,8 @@ class DiskWatch:
 
     def _on_hang(self) -> None:
         """On a slow or busy processor, an inspection is late but keeps moving."""
-        before, self._cpu_s = self._cpu_s, self._thread.cpu_s()
+        before = self._cpu_s
+        self._cpu_s = self._thread.cpu_s()
         is_stalled = before == self._cpu_s or clock() > self._give_up_at
         if is_stalled and not self._has_returned:
             self._conclude(HANGS)

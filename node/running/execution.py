@@ -74,7 +74,8 @@ class Execution:
         self.paused_at: float | None = None
         self._started_at = clock()  # moves forward by the length of each pause
         self._ended_at: float | None = None
-        self._on_news, self._on_stopping = on_news, on_stopping
+        self._on_news = on_news
+        self._on_stopping = on_stopping
         self._parent_signal = 0
         self._has_parent = True
         self._terminate_at = 0.0
@@ -164,7 +165,8 @@ class Execution:
         elif self.cause:
             code = code or SIGNALLED + signal.SIGTERM
         elif self._is_oom(code - SIGNALLED) or self._has_lost_a_process():
-            code, self.cause = code or SIGNALLED + signal.SIGKILL, OUT_OF_MEMORY
+            code = code or SIGNALLED + signal.SIGKILL
+            self.cause = OUT_OF_MEMORY
         elif number:
             self.cause = "signal " + signal_name(number)
         self._ended_at = self.paused_at or clock()
@@ -204,18 +206,21 @@ class Execution:
         if self.exit is None:
             self.cause = self.cause or cause
         elif cause and self._spared and not self.exit:  # Its work is not done.
-            self.exit, self.cause = SIGNALLED + signal.SIGTERM, cause
+            self.exit = SIGNALLED + signal.SIGTERM
+            self.cause = cause
         kill_at = clock() + grace_s
         if self._spared:  # They have had no TERM yet.
             self.kill_at = kill_at
-        self.kill_at, self._terminate_at = min(self.kill_at or kill_at, kill_at), 0.0
+        self.kill_at = min(self.kill_at or kill_at, kill_at)
+        self._terminate_at = 0.0
         self._consumers, self._spared = None, set()
         self._on_stopping()
 
     def abort(self, cause: str) -> None:
         """Kill it so that none of its processes can react, even to another's end."""
         if self.exit == 0:  # What it has left running has not done its work.
-            self.exit, self.cause = SIGNALLED + signal.SIGKILL, cause
+            self.exit = SIGNALLED + signal.SIGKILL
+            self.cause = cause
         self.is_aborted = True
         self.stop(cause, 0.0)
 
@@ -227,7 +232,8 @@ class Execution:
 
     def time_out(self) -> None:
         """Stop it because its time is up."""
-        seconds, self.timeout_s = self.timeout_s, 0.0
+        seconds = self.timeout_s
+        self.timeout_s = 0.0
         limit = "%gs" % seconds if seconds % 60 else "%dm" % (seconds / 60)
         self.stop(f"{TIMED_OUT} after {limit}", GRACE_S)
 

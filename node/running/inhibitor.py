@@ -64,7 +64,8 @@ class Inhibitor:
 
     def _request(self, what: str = FULL) -> None:
         if self._is_wanted and self._pid is None:
-            self._what, self._printed = what, ""
+            self._what = what
+            self._printed = ""
             try:
                 self._start()
             except OSError:  # It is not installed, or tasks have used up all processes.

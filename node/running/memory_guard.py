@@ -24,7 +24,8 @@ class MemoryGuard:
     """Looks at the free memory while tasks run, the more often the less there is."""
 
     def __init__(self, loop: Loop, living: Callable[[], Sequence[Execution]]) -> None:
-        self._loop, self._living = loop, living
+        self._loop = loop
+        self._living = living
         self._due_at = 0.0
 
     def watch(self) -> None:

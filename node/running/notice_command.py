@@ -64,7 +64,8 @@ class NoticeProcess:
         """Return its exit code as a shell reports it, and the end of its output."""
         import subprocess
 
-        code, output = self._shell.wait(), b""
+        code = self._shell.wait()
+        output = b""
         with suppress(subprocess.TimeoutExpired):
             output, _ = self._tail.communicate(timeout=OUTPUT_S)
         return code if code >= 0 else 128 - code, os.fsdecode(output)

@@ -120,7 +120,8 @@ class OutputCapture:
         self.pipes: dict[int, Output] = {}  # those that are open, by our descriptor
         self.error: OSError | None = None  # why the output is incomplete
         self.is_merged = False  # stderr goes into stdout, which keeps their order
-        self._writer, self._on_write = writer, on_write
+        self._writer = writer
+        self._on_write = on_write
 
     @property
     def errors(self) -> Output:

@@ -34,7 +34,8 @@ START_UNIT = """busctl --user call org.freedesktop.systemd1 /org/freedesktop/sys
 
 def leave_terminal() -> None:
     """Move this process, which must have no children yet, if that is safe."""
-    before, deadline = _cgroups_of("self"), clock() + WAIT_S
+    before = _cgroups_of("self")
+    deadline = clock() + WAIT_S
     slice_name = _slice_shared_with_terminal(before)
     if not slice_name:
         return

@@ -45,13 +45,16 @@ class OtherLoad:
 
     def cores(self) -> float:
         """Return the average number of cores in use since the last call."""
-        at, seconds = time.monotonic(), self._other_seconds()
+        at = time.monotonic()
+        seconds = self._other_seconds()
         cores = (seconds - self._seconds) / max(at - self._at, 1.0)
-        self._at, self._seconds = at, seconds
+        self._at = at
+        self._seconds = seconds
         return max(cores, 0.0)
 
     def _other_seconds(self) -> float:
-        times, node = psutil.cpu_times(), psutil.Process()
+        times = psutil.cpu_times()
+        node = psutil.Process()
         seconds = float(times.user + times.nice + times.system)
         for process in (node, *node.children(recursive=True)):
             with suppress(psutil.Error):  # It has ended, and counts as its parent's.

@@ -29,7 +29,8 @@ class SigillDetector:
         """Start it for a parent process that is ready. Raises OSError."""
         self.is_watching: LoopFuture[bool] = LoopFuture()
         self.recorder: LackRecorder | None = None
-        self._loop, self._received = loop, b""
+        self._loop = loop
+        self._received = b""
         self._socket, theirs = socket.socketpair()
         argv = [sys.executable, "-ISX", "utf8", "-c", BOOTSTRAP, "leoronic-sigill"]
         argv += str(parent), str(level)

@@ -108,7 +108,8 @@ class Slot:
 
         `own` has further variables: for the task, and for each of its followers.
         """
-        commands, tools = (task.command, *task.followers), task.tools if own[1:] else ()
+        commands = (task.command, *task.followers)
+        tools = task.tools if own[1:] else ()
         tasks = [
             (os.fsencode(command), _encoded(variables), _is_plain(command, tools))
             for command, variables in zip(commands, own)
@@ -148,7 +149,8 @@ class Slot:
 
     def take_pipes(self) -> list[int]:
         """After `watch`: return the task's stdout and stderr, to be closed."""
-        pipes, self._pipes = self._pipes, []
+        pipes = self._pipes
+        self._pipes = []
         return pipes
 
     def _send_rest(self) -> None:
@@ -171,7 +173,8 @@ class Slot:
         except BlockingIOError:
             return NO_NEWS
         except OSError:
-            data, rights = b"", []
+            data = b""
+            rights = []
         for _, _, numbers in rights:
             self._pipes += memoryview(numbers).cast("i")
         if not data:  # SIGCHLD tells how it ended.

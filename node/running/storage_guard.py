@@ -23,7 +23,9 @@ class StorageGuard:
     """Looks while tasks run, the more often the less is free. Memory never hangs."""
 
     def __init__(self, loop: Loop, folder: str, is_busy: Callable[[], bool]) -> None:
-        self._loop, self._folder, self._is_busy = loop, folder, is_busy
+        self._loop = loop
+        self._folder = folder
+        self._is_busy = is_busy
         self._full_at = -NEVER
 
     def look(self) -> None:

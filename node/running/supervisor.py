@@ -42,7 +42,8 @@ class Supervisor:
     """Starts, stops, pauses and measures the processes of tasks."""
 
     def __init__(self, loop: Loop, inherited: InheritedState) -> None:
-        self._loop, self._inherited = loop, inherited
+        self._loop = loop
+        self._inherited = inherited
         self._slots: dict[int, Slot] = {}  # by pid, until the process is reaped
         self._idle: dict[Slot, float] = {}  # since when; the most recent one last
         self._executions: dict[Slot, Execution] = {}
@@ -223,7 +224,8 @@ class Supervisor:
         self._freeze()
 
     def _freeze(self) -> None:
-        table, is_moving = ProcessTable(), False
+        table = ProcessTable()
+        is_moving = False
         for execution in self._living():
             if execution.kill_at is None or execution.is_consuming:
                 is_moving |= execution.freeze(_members(table, execution))

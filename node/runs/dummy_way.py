@@ -50,7 +50,8 @@ class DummyWay:
         run: GrantedRun,
         recorder: LackRecorder,
     ) -> None:
-        self._views, self._recorder = views, recorder
+        self._views = views
+        self._recorder = recorder
         self._key, self._record = run
         self._directory = RunDirectory(slots, run, Way.PLAIN)
         self._directory.takes_all_results = EARLIER_RESULTS in misses_of(run.record)
@@ -92,7 +93,8 @@ class DummyWay:
         return directory.prepared()
 
     def _on_denied(self, why: str, path: str) -> None:
-        scope, is_unsent = self._job.index.scope, self._is_unsent_result
+        scope = self._job.index.scope
+        is_unsent = self._is_unsent_result
         kind, what = void_by_denial(
             why, path, self._record, scope, is_unsent, Way.PLAIN
         )
@@ -114,7 +116,8 @@ class DummyWay:
         for file in (*(job.small_files or ()), *(more or ())):
             self._directory.fetched.append(file.digest)
             if not await self._views.find(file, job.home.node):
-                job.small_files, self._supplied = None, ()
+                job.small_files = None
+                self._supplied = ()
                 if own:
                     self._on_denied(AWAY, "")
                 return
@@ -135,7 +138,8 @@ class DummyWay:
         self, sources: Mapping[str, object], needed: Sequence[str]
     ) -> None:
         """Note where to copy withheld files from, or void a run that needs one."""
-        job, found = self._job, dict(self._withheld)
+        job = self._job
+        found = dict(self._withheld)
         for path, source in sources.items():
             full = child_of(job.index.scope.directory, path)
             if job.caller.is_here:  # A nested task's directory may be on another node.
@@ -152,7 +156,8 @@ class DummyWay:
 
     def _lay_out(self, received: ReceivedResults | None) -> Layout:
         """In the thread: add what was fetched, and dummies for all the rest."""
-        job, layout = self._job, self._directory.lay_out(received)
+        job = self._job
+        layout = self._directory.lay_out(received)
         self._is_unsent_result = layout.is_unsent
         if not (job.index.is_complete or job.index.withheld):
             return layout
@@ -195,7 +200,8 @@ class DummyWay:
         return [collected._replace(void=self._recorder.void)]
 
     def _capture(self, run: FinishedRun) -> tuple[str, CollectedRun]:
-        directory, workspace = self._directory, self._directory.slot.workspace
+        directory = self._directory
+        workspace = self._directory.slot.workspace
         dummies = workspace.dummies
         used = dummies.used() if dummies.signatures else ""
         capture = directory.capture_at(workspace.path)
@@ -218,7 +224,8 @@ class DummyWay:
 
 
 def _small_ones(rows: Mapping[str, FileRow]) -> list[str]:
-    chosen, size = [], 0
+    chosen = []
+    size = 0
     for path in sorted(rows, key=lambda path: rows[path].size):
         size += rows[path].size
         if rows[path].size > SMALL_FILE_BYTES or size > SMALL_BYTES_MAX:

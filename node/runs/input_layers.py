@@ -40,8 +40,10 @@ def _split(record: Record) -> tuple[str, Sequence[Layer]]:
 
 def may_follow(first: Record, other: Record) -> bool:
     """Return whether a task can run in the view of another, and start like it."""
-    ours, theirs = first.needs, other.needs
-    given, also = ours.workspace, theirs.workspace
+    ours = first.needs
+    theirs = other.needs
+    given = ours.workspace
+    also = theirs.workspace
     if given is None or also is None or given.stdin or also.stdin:
         return False
     shared, own = _split(other)
@@ -74,7 +76,8 @@ class InputLayers:
         self.entries: Mapping[str, Entry] = {}
         self.lent: dict[str, Entry] = {}
         self.originals: list[Entry] = []  # see LowerLayer
-        self._directory, self._job = directory, job
+        self._directory = directory
+        self._job = job
         self._digest = _split(tasks[0])[0]
         self._own = Layout()
 
@@ -103,10 +106,12 @@ class InputLayers:
 
     def _choose_tasks(self) -> None:
         """Keep the first tasks whose inputs suit layers, and lay out their own."""
-        known, shared = self._job.suits_layers, self._shared().entries
+        known = self._job.suits_layers
+        shared = self._shared().entries
         if self._digest not in known:
             known[self._digest] = _suits(shared)
-        candidates, self.tasks = self.tasks if known[self._digest] else (), []
+        candidates = self.tasks if known[self._digest] else ()
+        self.tasks = []
         read = self._directory.slots.read_manifest
         for record in candidates:
             inputs = [(read(each.manifest), each.only) for each in _split(record)[1]]
@@ -134,7 +139,8 @@ class InputLayers:
         self.entries = ChainMap(slot.own.entries, shared.entries)
 
     def _build_shared(self, layer: SharedLayer, lends_all: bool) -> None:
-        layout, directory = Layout(), layer.directory
+        layout = Layout()
+        directory = layer.directory
         self._directory.files.copies.note(layer.name, directory.path)
         directory.remove()  # Another run may have been stopped halfway.
         layout.add_inputs(self._shared())
@@ -143,7 +149,8 @@ class InputLayers:
         layer.is_built = True
 
     def _fill(self, layer: LowerLayer, layout: Layout, lends_all: bool) -> None:
-        directory, submitter = self._directory, self.tasks[0].needs.submitter
+        directory = self._directory
+        submitter = self.tasks[0].needs.submitter
         for path, _ in submitter.links if submitter else ():
             layout.drop(path)  # The environment itself is there.
         if not (layout.items or layer.entries):

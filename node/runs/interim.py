@@ -28,12 +28,14 @@ class Interim:
     """One look at them. Raises OSError or ValueError if only the run's end will do."""
 
     def __init__(self, files: LiveFiles) -> None:
-        self._files, self._workspace = files, files.directory.slot.workspace
+        self._files = files
+        self._workspace = files.directory.slot.workspace
         files.directory.has_interims = True
 
     def capture(self) -> tuple[CapturedResult, list[str]]:
         """Store what is new, and return it with its paths."""
-        directory, outside = self._files.directory, self._files.outside
+        directory = self._files.directory
+        outside = self._files.outside
         changes = self._inside()
         self._workspace.propose(changes.entries)
         changes = directory.without_program(changes)
@@ -46,7 +48,8 @@ class Interim:
         if changes.problems or any(root_of(entry.path) for entry in changes.entries):
             raise ValueError("a repository or an unreadable file has changed")
         patterns = conditions.split_list(directory.record.needs.results or "")
-        notes, directory.notes = directory.notes, []
+        notes = directory.notes
+        directory.notes = []
         result = (
             capture.store(changes, patterns, notes) if patterns else CapturedResult()
         )
@@ -65,7 +68,8 @@ class Interim:
         self._workspace.accept()
 
     def _inside(self, ignores_logs: bool = False) -> Changes:
-        workspace, lowers = self._workspace, self._files.lowers
+        workspace = self._workspace
+        lowers = self._files.lowers
         if workspace.dummies.signatures and workspace.dummies.used():
             raise ValueError("a dummy has been used")
         if lowers:

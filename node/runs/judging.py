@@ -55,11 +55,9 @@ class Judge:
         disks: DiskWatch,
         guard: StorageGuard | None,
     ) -> None:
-        self._killed, self._program_detector, self._disks = (
-            killed,
-            program_detector,
-            disks,
-        )
+        self._killed = killed
+        self._program_detector = program_detector
+        self._disks = disks
         self._guard = guard
         self._keeper = loop.thread()
         # A thread starts at its first use. Later, tasks may use up all processes.
@@ -67,7 +65,8 @@ class Judge:
 
     async def conclude(self, batch: RunBatch, last: Execution | None) -> None:
         """Give a range the ends of a batch's quick runs, and perhaps of its last."""
-        quick, batch.quick = batch.quick, []
+        quick = batch.quick
+        batch.quick = []
         cases = [self._quick_case(batch, *each) for each in quick]
         if last is not None:
             cases.append(await self._last_case(batch, last))
@@ -105,10 +104,14 @@ class Judge:
         return EndingRun(run, ended, files)
 
     async def _last_case(self, batch: RunBatch, execution: Execution) -> EndingRun:
-        run, watch, capture = batch.run, batch.watch, batch.run.capture
-        code, cause = execution.exit or 0, execution.cause
+        run = batch.run
+        watch = batch.watch
+        capture = batch.run.capture
+        code = execution.exit or 0
+        cause = execution.cause
         if capture.error is not None:
-            code, cause = code or 1, lost_output(capture.error)
+            code = code or 1
+            cause = lost_output(capture.error)
         elif code and not cause:
             cause = capture.errors.last_line()
         took_s = round(execution.running_s, 4)
@@ -127,7 +130,8 @@ class Judge:
             )
             ended = ended._replace(difference=difference)
         void = watch.void or _refusal_of_processor(batch, run)
-        ended, notes = ended._replace(void=void), []
+        ended = ended._replace(void=void)
+        notes = []
         if _has_cut_work(execution, run.record, code):
             notes.append(LEFT_RUNNING)
             if not run.record.needs.results:  # No delivery will report it.
@@ -225,7 +229,8 @@ class Judge:
         )
 
     async def _check_disks(self, ends: Sequence[Ended]) -> None:
-        disks, failed = self._disks, [each.run for each in ends if each.exit]
+        disks = self._disks
+        failed = [each.run for each in ends if each.exit]
         disks.on_printed(sum([each.out.size + each.err.size for each in ends]))
         if failed or ends[-1].took > FRESH_S:
             disks.expire()  # What they used is free again.
@@ -257,7 +262,8 @@ def _with_evidence(ended: Ended, collected: CollectedRun, other_build: str) -> E
 
 def _has_run_out_of_space(case: EndingRun) -> bool:
     """Return whether a run failed on a full disk, by our error or by its command's."""
-    error, ended = case.run.capture.error, case.ended
+    error = case.run.capture.error
+    ended = case.ended
     if error is not None:
         return error.errno == errno.ENOSPC
     return ended.exit != 0 and NO_SPACE in ended.cause

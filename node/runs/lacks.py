@@ -34,7 +34,8 @@ NOT_RECEIVED = (
 
 def misses_of(record: Record) -> list[str]:
     """Return what the earlier runs of a task needed, and had not been sent."""
-    submitter, runs = record.needs.submitter, record.runs.values()
+    submitter = record.needs.submitter
+    runs = record.runs.values()
     own = filter(None, (run.evidence.missed for run in runs))
     return [*(submitter.missed if submitter else ()), *own]
 
@@ -110,7 +111,8 @@ async def await_outside(directory: RunDirectory, received: ReceivedResults) -> N
 
     Without a full view, only a delivery to this machine can supply that.
     """
-    record, keys = directory.record, received.wrote_outside
+    record = directory.record
+    keys = received.wrote_outside
     submitter = record.needs.submitter
     if submitter is None or submitter.site != abilities.site():
         directory.notes.append(NOT_RECEIVED)

@@ -34,7 +34,9 @@ class LentInputs:
         lent: Mapping[str, Entry],
         is_all: bool,
     ) -> None:
-        self._contents, self._job, self._lent = contents, job, lent
+        self._contents = contents
+        self._job = job
+        self._lent = lent
         self._is_all = is_all
         self.unstored = {  # those that the caller supplies
             path: entry
@@ -96,7 +98,8 @@ class LentInputs:
             if path in self._changed or look != self._looks.get(path, look):
                 return void_by_touch(path, record)
         for entry, real in self._direct.items():  # It may have read a neighbour's.
-            status, before = status_of(real), self._looks[entry.path]
+            status = status_of(real)
+            before = self._looks[entry.path]
             if status and status.st_ino == before[0] and look_at(status) != before:
                 return void_by_touch(entry.path, record)
         return None

@@ -28,7 +28,9 @@ class LocalRun:
     """One run."""
 
     def __init__(self, key: str, record: Record, capture: OutputCapture) -> None:
-        self.key, self.record, self.capture = key, record, capture
+        self.key = key
+        self.record = record
+        self.capture = capture
         self.attempt = 1
         self.units: Mapping[str, Sequence[int]] = {}  # its counted resources
         self.stop: tuple[str, float] | None = None  # why, and the grace, if it is to
@@ -38,7 +40,8 @@ class LocalRange:
     """Runs that take turns. Once it is closed, no further one starts."""
 
     def __init__(self, key: str, is_open: bool) -> None:
-        self.key, self.is_open = key, is_open
+        self.key = key
+        self.is_open = is_open
         self.waiting: list[LocalRun] = []  # neither the batch's current run, nor over
         self.held: list[tuple[Ended, dict[str, bytes]]] = []  # with small contents
         self.batch: RunBatch | None = None
@@ -67,7 +70,8 @@ class RunBatch:
         return clock() - self._began_at
 
     def _on_lack(self) -> None:
-        execution, void = self.execution, self.watch.void
+        execution = self.execution
+        void = self.watch.void
         if execution is not None and void is not None and not execution.is_gone:
             execution.stop("it lacks " + void.what, VOID_GRACE_S)
 
@@ -78,7 +82,8 @@ class RunBatch:
 
     def take_last(self, execution: Execution) -> None:
         """Learn which run is the last. Those after it wait again."""
-        runs, count = [self.run, *self.followers], len(execution.quick_ends)
+        runs = [self.run, *self.followers]
+        count = len(execution.quick_ends)
         self.quick, self.run = list(zip(runs, execution.quick_ends)), runs[count]
         self.range.waiting[:0], self.followers = runs[count + 1 :], []
         for run, end in self.quick:

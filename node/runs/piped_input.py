@@ -38,8 +38,11 @@ class PipedInput:
         piece: File,
         recorder: LackRecorder,
     ) -> None:
-        self._way, self._files, self._recorder = way, files, recorder
-        self._record, self._piece = record, piece
+        self._way = way
+        self._files = files
+        self._recorder = recorder
+        self._record = record
+        self._piece = piece
         self._reader: int | None = None  # of the pipe, until the run is over
 
     async def prepare(self) -> PreparedRun:

@@ -31,12 +31,14 @@ class PlainWay:
         self, slots: ReusableWorkspaces, run: GrantedRun, recorder: LackRecorder
     ) -> None:
         self._recorder = recorder
-        self._directory, self._record = RunDirectory(slots, run, Way.PLAIN), run.record
+        self._directory = RunDirectory(slots, run, Way.PLAIN)
+        self._record = run.record
         self.discard = self._directory.discard
 
     async def prepare(self) -> PreparedRun:
         """Build the workspace from the inputs and the results of earlier tasks."""
-        directory, needs = self._directory, self._record.needs
+        directory = self._directory
+        needs = self._record.needs
         received = await directory.take(as_task_sees(self._record.home.directory))
         has_inputs = layers_of(needs) or (needs.submitter and needs.submitter.links)
         if received is not None or has_inputs or not directory.slot.workspace.is_empty:
@@ -62,6 +64,7 @@ class PlainWay:
         return [await self._directory.finish(partial(self._capture, *runs))]
 
     def _capture(self, run: FinishedRun) -> CollectedRun:
-        directory, workspace = self._directory, self._directory.slot.workspace
+        directory = self._directory
+        workspace = self._directory.slot.workspace
         changes = directory.changes(run, workspace)
         return directory.store(run, changes, directory.capture_at(workspace.path))

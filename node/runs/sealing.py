@@ -30,7 +30,8 @@ def sealing_for(
     copy: GrantedRun, job: KnownJob, state: str, sets_tmpdir: bool
 ) -> Sealing:
     """In a thread: return the seal for a copy of one of a job's tasks."""
-    scope, submitter = job.index.scope, copy.record.needs.submitter
+    scope = job.index.scope
+    submitter = copy.record.needs.submitter
     originals = copy.record.rivals(copy.key)
     plan = SealPlan(
         directory=scope.directory,

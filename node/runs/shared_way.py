@@ -16,12 +16,16 @@ class SharedWay:
     """The files of one run."""
 
     def __init__(self, files: RunFiles, run: GrantedRun) -> None:
-        self._files, self._name, self._record = files, run_name(run.key), run.record
+        self._files = files
+        self._name = run_name(run.key)
+        self._record = run.record
         self._is_discarded = False
 
     async def prepare(self) -> PreparedRun:
         """Copy its FILES, and put their unique names into its command."""
-        files, needs, command = self._files, self._record.needs, self._record.command
+        files = self._files
+        needs = self._record.needs
+        command = self._record.command
         if files.trial is not None:
             await files.trial
         if needs.files:
@@ -42,7 +46,8 @@ class SharedWay:
 
     async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
         """Remove or recycle the copies. What the task wrote stays where it is."""
-        files, own = self._files, self._record.needs.files
+        files = self._files
+        own = self._record.needs.files
         keep = files.expects_more(self._record)
         if keep and any(map(is_worth_keeping, own)):
             await files.copier.submit(files.copies.recycle, self._name)

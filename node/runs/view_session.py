@@ -49,10 +49,13 @@ class ViewSession:
     def __init__(
         self, views: ViewKeeper, run: GrantedRun, recorder: LackRecorder
     ) -> None:
-        self._views, self._files, self.recorder = views, views.slots.files, recorder
+        self._views = views
+        self._files = views.slots.files
+        self.recorder = recorder
         self._key, self._record = run
         self.grant = run.record.runs[run.key].detail
-        self.way, submitter = way_of(self.grant), run.record.needs.submitter
+        self.way = way_of(self.grant)
+        submitter = run.record.needs.submitter
         self.caller = submitter.node if submitter else ""
         self.compiles = submitter is not None and submitter.lacks_neighbours
         self._may_gain_rights = not (
@@ -81,9 +84,12 @@ class ViewSession:
 
     async def begin(self, earlier: Mapping[str, Entry]) -> None:
         """Ask the server to show the directory, with the results of earlier tasks."""
-        index, contents = self._record.needs.file(DIRECTORY_NAME), self._files.contents
+        index = self._record.needs.file(DIRECTORY_NAME)
+        contents = self._files.contents
         assert index is not None
-        job, trace, trace_path = self.job, self.grant.get("trace"), ""
+        job = self.job
+        trace = self.grant.get("trace")
+        trace_path = ""
         if trace is not None and trace.digest not in contents.held:
             if "caller" not in self.grant:
                 await self._views.find(File("", trace.digest, trace.size, 0), "")
@@ -167,7 +173,8 @@ class ViewSession:
 
     def on_denied(self, why: str, path: str) -> None:
         """Void the last run, because the caller has not supplied a path."""
-        scope, is_unsent = self.job.index.scope, self.is_unsent_result
+        scope = self.job.index.scope
+        is_unsent = self.is_unsent_result
         kind, what = void_by_denial(why, path, self._record, scope, is_unsent, self.way)
         self.job.is_outdated |= why == TOUCHED
         self.recorder.note(what, kind)
@@ -190,7 +197,8 @@ class ViewSession:
 
     def as_parent(self, lasting_id: str) -> ParentTask | None:
         """Return what it hands down to the tasks that it adds on this node."""
-        index, needs = self.job.index, self._record.needs
+        index = self.job.index
+        needs = self._record.needs
         if needs.submitter is None or not self.way.has_callers_programs:
             return None
         first = index.outer or index
@@ -203,10 +211,12 @@ class ViewSession:
     async def account(self, has_succeeded: bool) -> ViewReport:
         """Hear the last denials. Raises OSError if the server has ended."""
         assert self.admission is not None
-        job, usage = self.admission.request["job"], self._usage
+        job = self.admission.request["job"]
+        usage = self._usage
         request = {"do": "end", "job": job, "usage": usage if has_succeeded else None}
         answer = await self.server.ask({**request, "in parts": list(self.in_parts)})
-        before_s, self._counted_s = self._counted_s, real(answer["waited"])
+        before_s = self._counted_s
+        self._counted_s = real(answer["waited"])
         self.admission = self.admission._replace(waited_s=self._counted_s)
         account = self._compared(answer, ViewReport(self._counted_s - before_s))
         if not self.in_parts:
@@ -240,7 +250,8 @@ class ViewSession:
 
     def start_trace(self, run: FinishedRun, is_untraced: bool) -> None:
         """Have a trace made after a success, if its job is worth one."""
-        record, submitter = run.record, run.record.needs.submitter
+        record = run.record
+        submitter = run.record.needs.submitter
         if not (submitter and submitter.wants_trace and "caller" in self.grant):
             return
         has_more = submitter.has_open_job or self._files.expects_more(record)
@@ -250,6 +261,7 @@ class ViewSession:
 
     def leave(self) -> None:
         """Undo `attach` and `begin`."""
-        admission, self.admission = self.admission, None
+        admission = self.admission
+        self.admission = None
         self.on_waiting(False)
         self._views.detach(self, admission)

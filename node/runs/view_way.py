@@ -73,7 +73,8 @@ class ViewWay:
     def __init__(
         self, views: ViewKeeper, runs: Sequence[GrantedRun], recorder: LackRecorder
     ) -> None:
-        self._visit, self._recorder = ViewSession(views, runs[0], recorder), recorder
+        self._visit = ViewSession(views, runs[0], recorder)
+        self._recorder = recorder
         self._runs, self._record, self._way = runs, runs[0].record, self._visit.way
         self._directory = RunDirectory(views.slots, runs[0], self._way)
         self._directory.takes_all_results = EARLIER_RESULTS in misses_of(self._record)
@@ -93,7 +94,8 @@ class ViewWay:
 
     async def prepare(self) -> PreparedRun:
         """Build the workspace, and have the server show the caller's files."""
-        visit, directory = self._visit, self._directory
+        visit = self._visit
+        directory = self._directory
         await visit.attach()
         if not self._record.needs.after:  # The server gets ready meanwhile.
             await visit.begin(self._earlier)
@@ -107,7 +109,8 @@ class ViewWay:
         if visit.admission is None:
             await visit.begin(self._earlier)
         lent = self._layers.lent if self._layers else directory.slot.workspace.lent
-        plan, task = await visit.enter(lent), directory.prepared()
+        plan = await visit.enter(lent)
+        task = directory.prepared()
         if plan is None:
             return task
         staying = {
@@ -133,7 +136,8 @@ class ViewWay:
         return self._in_view(task, view)
 
     async def _check_lent(self, lent: LentInputs, shown: str) -> None:
-        visit, divisible = self._visit, self._record.needs.data.divisible
+        visit = self._visit
+        divisible = self._record.needs.data.divisible
         if not visit.job.is_local:
             visit.in_parts = {
                 p: e for p, e in lent.unstored.items() if e.digest in divisible
@@ -154,14 +158,17 @@ class ViewWay:
         if self._way is not Way.FULL:
             await await_outside(self._directory, received)
             return ()
-        thread, scope = self._directory.slot.thread, self._visit.job.index.scope
+        thread = self._directory.slot.thread
+        scope = self._visit.job.index.scope
         layout = await thread.submit(self._outside.inherit, received.outside, scope)
         self._directory.notes += layout.notes
         return layout.items.values()
 
     def _lay_out(self, received: ReceivedResults | None) -> Layout:
         """In the thread: decide where the inputs go; return those of the workspace."""
-        job, directory, needs = self._visit.job, self._directory, self._record.needs
+        job = self._visit.job
+        directory = self._directory
+        needs = self._record.needs
         others = (run.record for run in islice(self._runs, 1, job.batch_length))
         tasks = [self._record, *takewhile(partial(may_follow, self._record), others)]
         if received is None:
@@ -171,7 +178,8 @@ class ViewWay:
         layout = directory.lay_out(received)
         for path, _ in needs.submitter.links if needs.submitter else ():
             layout.drop(path)  # The environment itself is there.
-        self._visit.is_unsent_result, self._earlier = layout.is_unsent, layout.earlier
+        self._visit.is_unsent_result = layout.is_unsent
+        self._earlier = layout.earlier
         # A single call would spend longer on copies of its neighbours than on reading.
         is_many = len(layout.items) > LENT_FROM and self._way.has_callers_programs
         is_all = self._lends_all or (is_many and bool(series_of(self._record)))
@@ -184,8 +192,10 @@ class ViewWay:
         return lending.needs_real_inodes(self._visit.job, self._way, submitter)
 
     def _build(self, layout: Layout) -> None:
-        directory, index = self._directory, self._visit.job.index
-        scratch, workspace = directory.slot.folder, directory.slot.workspace
+        directory = self._directory
+        index = self._visit.job.index
+        scratch = directory.slot.folder
+        workspace = directory.slot.workspace
         is_full = self._way is Way.FULL
         if directory.claim():
             for name in DIRECTORY_SCRATCH + ROOT_SCRATCH * is_full:
@@ -201,12 +211,16 @@ class ViewWay:
 
     def _entry(self, plan: Head, lent: LentInputs) -> ViewEntry:
         """Return the steps that mount the view."""
-        visit, slot = self._visit, self._directory.slot
-        shown, machine = string(plan["directory"]), string(plan["machine"])
+        visit = self._visit
+        slot = self._directory.slot
+        shown = string(plan["directory"])
+        machine = string(plan["machine"])
         through = f"/proc/{visit.server.pid}/root"
         layers = self._layers.paths if self._layers else []
-        self._lowers, self._lower_root = [*layers, through + shown], through + machine
-        upper, steps = slot.workspace.path, lent.steps()
+        self._lowers = [*layers, through + shown]
+        self._lower_root = through + machine
+        upper = slot.workspace.path
+        steps = lent.steps()
         steps.append(["overlay", shown, upper, "work", "directory", *layers])
         if machine:
             steps.append(["overlay", machine, "outside", "root-work", "root"])
@@ -218,7 +232,8 @@ class ViewWay:
                 ["bind if there", to, f"directory/{at}"] for at, to in submitter.links
             )
         steps += [list(map(string, sequence(each))) for each in sequence(plan["steps"])]
-        outside, denials = "outside" * bool(machine), through + string(plan["denials"])
+        outside = "outside" * bool(machine)
+        denials = through + string(plan["denials"])
         undoing = Undoing(UNDOING, upper, self._lowers, outside, denials)
         overlays = [".", "/"] if machine else ["."]
         if submitter and submitter.monitors_itself:
@@ -228,7 +243,8 @@ class ViewWay:
         )
 
     def _in_view(self, task: PreparedRun, view: ViewEntry) -> PreparedRun:
-        scope, is_callers = self._visit.job.index.scope, self._way.has_callers_programs
+        scope = self._visit.job.index.scope
+        is_callers = self._way.has_callers_programs
         shown = scope.shown if is_callers else scope.directory
         variables = {**task.variables, "LEORONIC_WORKSPACE": shown, "PWD": shown}
         if is_callers:  # The directory is a mount, at which git would stop looking.
@@ -258,14 +274,18 @@ class ViewWay:
 
     def live_files(self) -> LiveFiles:
         """Return where the run's files are while it is in progress."""
-        layer, scope = self._outside.workspace, self._visit.job.index.scope
+        layer = self._outside.workspace
+        scope = self._visit.job.index.scope
         outside = OutsidePart(layer, self._lower_root, scope) if layer else None
         return LiveFiles(self._directory, self._lowers, outside)
 
     async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
         """Hear the last denials, capture the results, and perhaps start a trace."""
-        visit, directory, is_over = self._visit, self._directory, runs[-1].is_last
-        account, silence = ViewReport(), None
+        visit = self._visit
+        directory = self._directory
+        is_over = runs[-1].is_last
+        account = ViewReport()
+        silence = None
         try:
             if visit.admission is not None:
                 has_succeeded = any(run.has_succeeded and run.is_wanted for run in runs)
@@ -301,7 +321,8 @@ class ViewWay:
 
     def _adapt_batches(self) -> None:
         """Prepare for few tasks at once if this job's batches end early."""
-        job, prepared = self._visit.job, len(self._layers.tasks) if self._layers else 0
+        job = self._visit.job
+        prepared = len(self._layers.tasks) if self._layers else 0
         if self._collected < prepared:
             job.batch_length = 2 * self._collected
         else:
@@ -309,13 +330,15 @@ class ViewWay:
 
     def _capture(self, run: FinishedRun, void: Void | None) -> CollectedRun:
         """In the thread: keep what a run has written, unless it is or becomes void."""
-        directory, sign = self._directory, view_limits.sign_in(run)
+        directory = self._directory
+        sign = view_limits.sign_in(run)
         workspace = directory.slot.workspace
         if not run.is_last:
             workspace = workspace.beside(f"{directory.slot.folder}/{run.folder}")
         if void is None and self._lent is not None and run.is_wanted:
             void = self._lent.void_of(run.record)
-        void, final = void or view_limits.void_by_limit(run, self._way), None
+        void = void or view_limits.void_by_limit(run, self._way)
+        final = None
         if void and void.kind is Lack.NO_VIEW and self._is_at_home:
             void = view_limits.as_last_resort(void, run, self._visit.job.index.scope)
             if void.kind is Lack.VERSION:  # It may have moved a file here from outside.
@@ -364,7 +387,8 @@ class ViewWay:
             return self._recorder.void or self._visit.void_by_silence()
 
     def _read_outside(self) -> Void | None:
-        scope, notes = self._visit.job.index.scope, self._directory.notes
+        scope = self._visit.job.index.scope
+        notes = self._directory.notes
         layer = self._outside.read(self._lower_root, scope)
         if layer.dropped:
             paths = listed([scope.shown_path(path) for path in layer.dropped])
@@ -379,10 +403,8 @@ class ViewWay:
         self, run: FinishedRun, workspace: WorkspaceDirectory
     ) -> Changes | None:
         """Return what is to go home."""
-        changes, given = (
-            self._directory.changes(run, workspace),
-            run.record.needs.workspace,
-        )
+        changes = self._directory.changes(run, workspace)
+        given = run.record.needs.workspace
         if changes is None or not run.is_last:
             return changes
         old = [e for e in changes.entries if e.base and e.kind is not Kind.DIRECTORY]

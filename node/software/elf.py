@@ -99,7 +99,8 @@ class _ElfReader:
         if not architecture:
             return None
         start, *_, entry_size, count = self._unpack("8xWWWIHHHHH", header, 16)[2:]
-        table, sections = self._bytes(start, entry_size * count), []
+        table = self._bytes(start, entry_size * count)
+        sections = []
         for index in range(count):
             fields = self._unpack("IIWWWWI", table, index * entry_size)
             sections.append(_Section(*fields[1:3], *fields[4:]))

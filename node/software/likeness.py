@@ -67,7 +67,8 @@ def place_of(path: str, sources: Mapping[str, str] | None = None) -> str:
         inode = os.stat(path).st_ino
     except OSError:
         return ""
-    sources, point = sources or mount_sources(), os.path.realpath(path)
+    sources = sources or mount_sources()
+    point = os.path.realpath(path)
     while point not in sources and point != "/":
         point = os.path.dirname(point)
     return _hash_of((sources.get(point) or boot_id(), inode))

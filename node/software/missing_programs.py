@@ -86,7 +86,8 @@ class _Job:
     def __init__(
         self, setting: JobSetting, first: str, last: str, until: float
     ) -> None:
-        self.setting, self.until = setting, until
+        self.setting = setting
+        self.until = until
         self.first, self.last = first, last  # folders for the PATH, or ''
         self.unfit: dict[str, str] = {}  # an executable's digest -> its lack, or ''
 
@@ -105,8 +106,10 @@ class MissingProgramDetector:
         path_of: Callable[[str], str],
         bash: str,
     ) -> None:
-        self._loop, self._environ = loop, environ
-        self._offer, self._path_of = offer, path_of
+        self._loop = loop
+        self._environ = environ
+        self._offer = offer
+        self._path_of = path_of
         self._thread = loop.thread()
         self._stubs = Stubs([environ["LEORONIC_HOME"], *SPARE_PLACES], bash)
         self._calls_fd = -1  # the FIFO of the stubs, while the loop watches it
@@ -131,7 +134,8 @@ class MissingProgramDetector:
         self, watch: SoftwareCheck, needs: Needs, task: PreparedRun
     ) -> bool:
         """Compare the processors; return whether a run must be monitored."""
-        submitter, own = needs.submitter, system.processor_features()
+        submitter = needs.submitter
+        own = system.processor_features()
         watch.is_on_older = bool(submitter and is_older(own, submitter.features))
         if submitter is None or submitter.monitors_itself or not watch.is_on_older:
             return False
@@ -224,7 +228,8 @@ class MissingProgramDetector:
         way: Way,
     ) -> _Job:
         """In the thread: make a job's setting and its stubs."""
-        caller, catalog = profile.Variables(), profile.Catalog()
+        caller = profile.Variables()
+        catalog = profile.Catalog()
         if variables_path:
             caller = profile.read_variables(variables_path)
         is_at_home = submitter.node == self._offer["lasting_id"]

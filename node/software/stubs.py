@@ -64,7 +64,8 @@ class Stubs:
 
     def __init__(self, places: Sequence[str], bash: str) -> None:
         self.fd = -1  # of the FIFO, once there are stubs
-        self._places, self._bash = places, bash
+        self._places = places
+        self._bash = bash
         self._top = ""
         self._folders: dict[tuple[frozenset[str], bool], str] = {}
 
@@ -96,7 +97,8 @@ class Stubs:
         raise OSError("there is no place where it can put stubs for missing programs")
 
     def _fill(self, folder: str, names: frozenset[str], is_last: bool) -> None:
-        top, script = os.path.dirname(folder), folder + ".sh"
+        top = os.path.dirname(folder)
+        script = folder + ".sh"
         text = SCRIPT.format(
             bash=self._bash,
             is_last=str(is_last).lower(),
@@ -125,7 +127,9 @@ class Stubs:
         if self.fd >= 0:
             os.close(self.fd)
         tops = [self._top] if self._top else []
-        self.fd, self._top, self._folders = -1, "", {}
+        self.fd = -1
+        self._top = ""
+        self._folders = {}
         with suppress(OSError):
             names = (n for n in os.listdir(self._places[0]) if n.startswith(PREFIX))
             tops += (f"{self._places[0]}/{name}" for name in names)

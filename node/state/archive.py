@@ -57,7 +57,8 @@ class Archive:
         """Return an output, or None if it is missing or damaged."""
         if not self.size:
             return None
-        query, key = "SELECT data FROM outputs WHERE digest = ?", (digest.encode(),)
+        query = "SELECT data FROM outputs WHERE digest = ?"
+        key = (digest.encode(),)
         rows: list[tuple[object]] | None
         rows = self._use(lambda db: db.execute(query, key).fetchall())
         for (data,) in rows or ():
@@ -84,12 +85,14 @@ class Archive:
             for number, digest, length in self._scan():
                 if is_chosen(digest):
                     step.append((number,))
-                    step_bytes, size = step_bytes + length, size - length
+                    step_bytes = step_bytes + length
+                    size = size - length
                 if size <= 0:
                     break
                 if step_bytes >= STEP_BYTES:
                     count += self._delete(step)
-                    step, step_bytes = [], 0
+                    step = []
+                    step_bytes = 0
         return count + self._delete(step)
 
     def _delete(self, numbers: Sequence[tuple[int]]) -> int:

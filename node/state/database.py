@@ -158,7 +158,8 @@ def outputs_bytes(db: Connection) -> int:
 
 def oldest_outputs(db: Connection, size: int) -> tuple[int, list[tuple[bytes, bytes]]]:
     """Return about so many bytes of outputs with their digests, and the last number."""
-    last, rows = 0, []
+    last = 0
+    rows = []
     with closing(db.execute("SELECT n, digest, data FROM outputs ORDER BY n")) as found:
         for number, digest, data in found:
             last = number

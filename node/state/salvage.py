@@ -27,7 +27,8 @@ Row = Tuple[object, ...]
 
 def rebuild(damaged: str, folder: str) -> None:
     """Create a database in `folder` with all that can be read of a damaged one."""
-    new, copy = database.create(folder), folder + "/copy"
+    new = database.create(folder)
+    copy = folder + "/copy"
     new.execute("BEGIN")
     old = open_copy(damaged, copy, database.first_page(folder))
     if old is not None:

@@ -112,8 +112,10 @@ class DatabaseWriter:
         # Called in the event loop when there may be `surplus_outputs`.
         self.on_many_outputs: Callable[[], object] = bool
         self._released: set[str] = set()
-        self._home, self._loop = home, loop
-        self._on_trouble, self._on_record = on_trouble, on_record
+        self._home = home
+        self._loop = loop
+        self._on_trouble = on_trouble
+        self._on_record = on_record
         self._pending: deque[Pending] = deque()
         self._trouble = ""
         self._is_healthy = False  # the disk accepted the last transaction
@@ -186,7 +188,8 @@ class DatabaseWriter:
             trouble = disk_trouble or trouble
             self._limit_unsaved_outputs()
         self._is_healthy = not trouble
-        released, self._released = self._released, set()
+        released = self._released
+        self._released = set()
         return WriteOutcome(list(zip(pending, errors)), trouble, released)
 
     def _commit(self, changes: Sequence[Change], disk_trouble: str = "") -> str:
@@ -311,7 +314,8 @@ class DatabaseWriter:
 
         On a full disk this gives up the ballast.
         """
-        probe, ballast = self._home + "/look", self._home + "/ballast"
+        probe = self._home + "/look"
+        ballast = self._home + "/ballast"
         try:
             open(probe, "wb").close()
             os.unlink(probe)

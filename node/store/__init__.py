@@ -90,7 +90,8 @@ class Store:
         self.contents = ContentStore(home)
         self.contents.is_frozen = lambda: bool(state_directory.set_aside(home))
         self.disk = loop.thread()  # for short work that may wait for this disk
-        self._loop, self._on_trouble = loop, on_trouble
+        self._loop = loop
+        self._on_trouble = on_trouble
         self._lock = -1
         self._journal: DatabaseWriter
         self._outputs: Outputs
@@ -124,11 +125,9 @@ class Store:
 
     def follow(self, core: StoreListener, is_ghost: bool = False) -> None:
         """Report to the core which contents are here, and keep those that it needs."""
-        contents, local_contents, call_soon = (
-            self.contents,
-            core.local_contents,
-            self._loop.call_soon,
-        )
+        contents = self.contents
+        local_contents = core.local_contents
+        call_soon = self._loop.call_soon
         for digest, size in contents.held.items():
             local_contents.on_stored(digest, size)
         for digest, size in contents.originals.sizes.items():
@@ -147,7 +146,8 @@ class Store:
             partial(local_contents.on_estimated, *what)
         )
         contents.needed = partial(self._in_loop, core.needed_contents)
-        contents.is_ghosts, self._queue = is_ghost, core.queue
+        contents.is_ghosts = is_ghost
+        self._queue = core.queue
 
     def keep_unread(
         self, digests: Callable[[], set[str]], is_worker_needed: Callable[[], bool]
@@ -282,7 +282,9 @@ class Store:
 
     async def sweep_archive(self) -> float:
         """Remove the archived outputs that no record names; return the time to look."""
-        archive, contents, began = self._outputs.archive, self.contents, clock()
+        archive = self._outputs.archive
+        contents = self.contents
+        began = clock()
         if not archive.size or await self.disk.submit(contents.is_frozen):
             return 0.0
         unnamed = await self.unnamed(await self._loop.in_thread(archive.digests))

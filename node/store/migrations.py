@@ -59,7 +59,8 @@ def open_database(
 
 def _ensure_queue(home: str, notices: list[str]) -> None:
     """Make sure that home/queue exists and is not of format 1."""
-    queue, upgrading = home + "/queue", f"{home}/{UPGRADING}"
+    queue = home + "/queue"
+    upgrading = f"{home}/{UPGRADING}"
     if os.path.exists(queue + ".damaged"):  # format 1 was interrupted in a repair
         discard_folder(queue + ".new")
         os.rename(

@@ -45,8 +45,10 @@ class Outputs:
         self.archive.measure()
         # Set by the owner, and called in threads.
         self.is_worker_needed: Callable[[], bool] = lambda: False
-        self._home, self._loop = home, loop
-        self._journal, self._contents = journal, contents
+        self._home = home
+        self._loop = loop
+        self._journal = journal
+        self._contents = contents
         self._is_moving = False
         journal.on_many_outputs = self._start_moving
         contents.make_more_room = self._make_room
@@ -59,7 +61,8 @@ class Outputs:
             spawn(self._move())
 
     async def _move(self) -> None:
-        journal, self._is_moving = self._journal, True
+        journal = self._journal
+        self._is_moving = True
         try:
             while True:
                 surplus = await journal.thread.submit(journal.surplus_outputs)
@@ -89,7 +92,8 @@ class Outputs:
         return has_room and self.archive.put(surplus.rows)
 
     def _leave_half(self) -> None:
-        contents, size = self._contents, self.archive.size
+        contents = self._contents
+        size = self.archive.size
         half = max((size + free_bytes(self._home)) // 2, ARCHIVE_BYTES_MIN)
         if size > half and not contents.is_frozen():
             kept = contents.needed() | contents.unread()
@@ -102,7 +106,9 @@ class Outputs:
         if age_s == NEVER:
             return
         contents = self._contents
-        began, needed, unread = clock(), contents.needed(), contents.unread()
+        began = clock()
+        needed = contents.needed()
+        unread = contents.unread()
         wanted = max(min(size, TIGHT_BYTES), size - (FREE_BYTES - TIGHT_BYTES))
         self._shed(wanted, needed | unread)
         if unread:
@@ -120,7 +126,8 @@ class Outputs:
         """
         if free_bytes(self._home) >= TIGHT_BYTES:
             return
-        unread, held = self._contents.unread(), self._contents.held
+        unread = self._contents.unread()
+        held = self._contents.held
         size = self.archive.size + sum(held.get(digest, 0) for digest in unread)
         if unread and size >= CROWDING_BYTES and not self.is_worker_needed():
             raise OSError(CROWDED)

@@ -34,19 +34,27 @@ ZERO: Point = (0, 1, 1, 0)
 def _sum(first: Point, second: Point) -> Point:
     """Add two points, which may be equal. The letters are those of section 5.1.4."""
     (x1, y1, z1, t1), (x2, y2, z2, t2) = first, second
-    a, b = (y1 - x1) * (y2 - x2) % FIELD, (y1 + x1) * (y2 + x2) % FIELD
-    c, d = 2 * _CURVE_D * t1 * t2 % FIELD, 2 * z1 * z2 % FIELD
-    e, f, g, h = b - a, d - c, d + c, b + a
+    a = (y1 - x1) * (y2 - x2) % FIELD
+    b = (y1 + x1) * (y2 + x2) % FIELD
+    c = 2 * _CURVE_D * t1 * t2 % FIELD
+    d = 2 * z1 * z2 % FIELD
+    e = b - a
+    f = d - c
+    g = d + c
+    h = b + a
     return e * f % FIELD, g * h % FIELD, f * g % FIELD, e * h % FIELD
 
 
 def _multiple_of_base(factor: int) -> bytes:
     """Return a multiple of the base point, encoded as y and the lowest bit of x."""
-    total, power = ZERO, BASE
+    total = ZERO
+    power = BASE
     for bit in range(8 * BYTES):
         candidates = total, _sum(total, power)  # the same steps for either bit
-        total, power = candidates[factor >> bit & 1], _sum(power, power)
-    x, y = _divide(total[0], total[2]), _divide(total[1], total[2])
+        total = candidates[factor >> bit & 1]
+        power = _sum(power, power)
+    x = _divide(total[0], total[2])
+    y = _divide(total[1], total[2])
     return (x % 2 << 255 | y).to_bytes(BYTES, "little")
 
 

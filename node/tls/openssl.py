@@ -51,7 +51,8 @@ def load() -> str:
     OpenSSL reads its settings once, so call this before anything imports hashlib. The
     environment is as before afterwards, because tasks inherit it.
     """
-    users, settings = os.environ.get(VARIABLE), pipe_with(SETTINGS)
+    users = os.environ.get(VARIABLE)
+    settings = pipe_with(SETTINGS)
     os.environ[VARIABLE] = f"/proc/self/fd/{settings}"
     try:
         why_not = problem()

@@ -77,7 +77,8 @@ class TlsSession:
 
     def __init__(self, keys: SessionKeys, is_client: bool) -> None:
         self.is_up = False
-        self._input, self._output = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._input = ssl.MemoryBIO()
+        self._output = ssl.MemoryBIO()
         context = context_of(keys.private_key, is_client)
         self.tls = context.wrap_bio(self._input, self._output, not is_client)
         self._own_seal = blake2b(key=keys.sending, digest_size=SEAL_BYTES)
@@ -87,7 +88,8 @@ class TlsSession:
 
     def take_flights(self) -> bytes:
         """Return the part of the handshake that is to be sent now."""
-        flights, self._flights = self._flights, b""
+        flights = self._flights
+        self._flights = b""
         return flights
 
     def encrypt(self, plain: bytes) -> bytes:

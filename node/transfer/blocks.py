@@ -80,11 +80,13 @@ class BlockReader:
 
         A plain block is yielded in parts, as it arrives.
         """
-        data, at = self._rest + piece, 0
+        data = self._rest + piece
+        at = 0
         while at < len(data):
             if self._plain:
                 part = data[at : at + self._plain]
-                at, self._plain = at + len(part), self._plain - len(part)
+                at = at + len(part)
+                self._plain = self._plain - len(part)
                 yield plain(part)
                 continue
             if len(data) - at < HEAD.size:

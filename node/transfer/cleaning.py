@@ -43,7 +43,9 @@ class Sweeper:
         store: Store,
         ghosts: Callable[[], Iterable[str]],
     ) -> None:
-        self._loop, self._streams, self._store = loop, streams, store
+        self._loop = loop
+        self._streams = streams
+        self._store = store
         self._ghosts = ghosts
         # The contents that removed records named -> how often they have been swept.
         self._released: dict[str, int] = {}
@@ -63,11 +65,13 @@ class Sweeper:
         self._release(sweeps)
 
     async def _work(self) -> None:
-        self._is_busy, rest_s = True, DELAY_S
+        self._is_busy = True
+        rest_s = DELAY_S
         try:
             while self._released:
                 await self._loop.sleep(rest_s)
-                released, self._released = self._released, {}
+                released = self._released
+                self._released = {}
                 reading_s = await self._sweep(released)
                 reading_s += await self._store.sweep_archive()
                 rest_s = max(DELAY_S, REST_FACTOR * reading_s)
@@ -76,8 +80,10 @@ class Sweeper:
 
     async def _sweep(self, sweeps: dict[str, int]) -> float:
         """Sweep this node and its ghosts; return how long the records took to read."""
-        store, began = self._store, clock()
-        released, idle = set(sweeps), store.contents.known()
+        store = self._store
+        began = clock()
+        released = set(sweeps)
+        idle = store.contents.known()
         answers = {}
         for ghost in list(self._ghosts()):
             answers[ghost] = await self._streams.ask(ghost, Service.IDLE, ANSWER_S)

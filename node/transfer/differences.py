@@ -42,7 +42,8 @@ class Differ:
 
     def shared_part(self, content: BinaryIO) -> float:
         """Return about which share of a content the base has, from a few samples."""
-        size, found = os.fstat(content.fileno()).st_size, 0
+        size = os.fstat(content.fileno()).st_size
+        found = 0
         radius = min(size // (4 * PROBES), WINDOW_BYTES)
         for number in range(PROBES):
             at = (2 * number + 1) * size // (2 * PROBES)
@@ -55,14 +56,16 @@ class Differ:
         while at + MATCH_BYTES <= len(data):
             radius = NEAR_BYTES
             if self._missed >= self._far_at:
-                radius, self._far_at = radius + REACH * self._missed, 2 * self._missed
+                radius = radius + REACH * self._missed
+                self._far_at = 2 * self._missed
             # Bytes were either replaced or inserted.
             places = self._next + self._missed, self._next
             found = self._find(data[at : at + MATCH_BYTES], places, radius)
             if found < 0:
                 step = min(max(self._missed, MATCH_BYTES), STEP_BYTES_MAX)
                 step = min(step, len(data) - at)
-                at, self._missed = at + step, self._missed + step
+                at = at + step
+                self._missed = self._missed + step
                 continue
             before = self._agreeing_before(data, done, at, found)
             size = before + self._agreeing_after(data, at, found)
@@ -70,7 +73,8 @@ class Differ:
                 yield plain(data[done : at - before])
             yield copied(found - before, size)
             done = at = at - before + size
-            self._next, self._missed = found - before + size, 0
+            self._next = found - before + size
+            self._missed = 0
             self._far_at = MATCH_BYTES
         self._missed += len(data) - at
         if done < len(data):
@@ -127,7 +131,8 @@ def _common_start(one: bytes, other: bytes) -> int:
     """Return the length of the common beginning, by bisection."""
     if one == other:
         return len(one)
-    low, high = 0, min(len(one), len(other))
+    low = 0
+    high = min(len(one), len(other))
     while low < high:
         middle = (low + high + 1) // 2
         if one.startswith(other[low:middle], low):

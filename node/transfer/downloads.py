@@ -39,7 +39,9 @@ class Download:
     """One attempt to get one content from one node."""
 
     def __init__(self, digest: str, size: int, source: str, is_spare: bool) -> None:
-        self.digest, self.size, self.source = digest, size, source
+        self.digest = digest
+        self.size = size
+        self.source = source
         self.is_spare = is_spare  # no run or user is waiting for it
         self.is_awaited = False  # by a user or a delivery, so it cannot be abandoned
         self.base = ""  # an earlier version that is here, from which it may differ
@@ -63,7 +65,8 @@ class Download:
     def start_again(self) -> None:
         """After a failure with a base: prepare to receive all of it."""
         self.base, self.packed = "", PackedCopy()
-        self._part, self._has_ended = None, False
+        self._part = None
+        self._has_ended = False
 
     def finish(self, error: str) -> None:
         """Tell those who wait for it how it ended."""
@@ -122,7 +125,9 @@ class Download:
     def _sizes(self, part: PartialContent) -> Iterator[int]:
         """Yield how much has been written, whenever anything has arrived."""
         while True:
-            news, has_ended, size = self._news, self._has_ended, part.written
+            news = self._news
+            has_ended = self._has_ended
+            size = part.written
             yield size
             if size == self.size:
                 return

@@ -38,7 +38,8 @@ def introduce(
     """
     if contents.held.get(digest, 0) <= SMALL_OUTPUT_BYTES:
         return
-    version, known = Version(digest, stamp_of(status)), versions_of(contents, name)
+    version = Version(digest, stamp_of(status))
+    known = versions_of(contents, name)
     if [version] != known[:1]:
         note_version(contents, name, version)
     earlier = dict.fromkeys([given, *(each.digest for each in known)])

@@ -125,13 +125,17 @@ class Transfers:
         self.recent: deque[Download] = deque(maxlen=RECENT_MAX)
         # The contents whose source has lately said that the user's file has changed.
         self.changed: deque[str] = deque(maxlen=RECENT_MAX)
-        self._loop, self._streams = loop, streams
-        self._store, self._owner, self._core = store, owner, core
+        self._loop = loop
+        self._streams = streams
+        self._store = store
+        self._owner = owner
+        self._core = core
         self._downloads = self.server.downloads
         self._wanted: set[tuple[str, bool]] = set()  # digest and is_file
         self._gathered: list[Wanted] = []  # those that are in no queue yet
         # Two queues, so that a small content never waits for a large one.
-        self._small, self._large = FetchQueue(), FetchQueue()
+        self._small = FetchQueue()
+        self._large = FetchQueue()
 
     # --- what the core asks for -------------------------------------------------------
 
@@ -150,7 +154,8 @@ class Transfers:
 
     async def fetch_directly(self, download: Download, may_be_relayed: bool) -> None:
         """Like `fetch`, over a link between two ghosts."""
-        download.is_direct, error = True, "there is no direct link"
+        download.is_direct = True
+        error = "there is no direct link"
         if (
             may_be_relayed
             or await self._streams.shortest_to(download.source) is not self._streams
@@ -177,7 +182,8 @@ class Transfers:
 
     def _enqueue_gathered(self) -> None:
         self._loop.timers.pop(self._enqueue_gathered, None)
-        gathered, self._gathered = self._gathered, []
+        gathered = self._gathered
+        self._gathered = []
         for wanted in gathered:
             self._enqueue(wanted)
 
@@ -297,7 +303,8 @@ class Transfers:
         return await download.outcome
 
     async def _complete(self, download: Download, is_coming: bool) -> None:
-        digest, error = download.digest, await self._receive(download, is_coming)
+        digest = download.digest
+        error = await self._receive(download, is_coming)
         if download.base and error in (WRONG_BYTES, NO_BASE):
             download.start_again()
             error = await self._receive(download, is_coming)
@@ -392,7 +399,8 @@ class Transfers:
 
 def _split(digests: Sequence[str], answer: Fields) -> dict[str, bytes]:
     """Return the contents in an answer of Service.SMALL that match their digests."""
-    found, start = {}, 0
+    found = {}
+    start = 0
     for digest, size in zip(digests, answer.get("sizes", ())):
         if size >= 0:
             data = answer.get("body", b"")[start : start + size]

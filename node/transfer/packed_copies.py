@@ -32,7 +32,8 @@ class PackedCopy:
     def __init__(self, base: str = "") -> None:
         self.base = base  # the digest to which its copied blocks refer
         self.kept: list[KeptBlock] = []
-        self._fd, self._length = -1, 0
+        self._fd = -1
+        self._length = 0
         self._has_room = True
 
     def __del__(self, close: Callable[[int], None] = os.close) -> None:

@@ -80,7 +80,9 @@ class Upload:
         sender near the receiver. Without the waits here, the transfer would seem to
         have stopped while the receiver is still writing.
         """
-        stream, marked_content, marked_wire = self._stream, 0, 0
+        stream = self._stream
+        marked_content = 0
+        marked_wire = 0
         for block in blocks:
             piece = packed(block, stream.link_bytes_s).encoded()
             self._content_bytes += block.size
@@ -91,7 +93,8 @@ class Upload:
             if self._content_bytes >= marked_content + LEAD_BYTES:
                 yield b""
                 stream.wait_until_read(marked_wire)
-                marked_content, marked_wire = self._content_bytes, self._wire_bytes
+                marked_content = self._content_bytes
+                marked_wire = self._wire_bytes
         if self._wire_bytes < self._content_bytes and stream.needs_timing:
             yield b""
             stream.wait_until_read(self._wire_bytes)  # After its end, nothing is heard.

@@ -32,7 +32,8 @@ def output_frame(outputs: Iterable[bytes]) -> Fields:
 
 def outputs_in(fields: Fields) -> list[bytes]:
     """Return the outputs of a frame. Raises KeyError, TypeError or ValueError."""
-    sizes, body = fields["sizes"], fields["body"]
+    sizes = fields["sizes"]
+    body = fields["body"]
     if min(sizes) < 0 or sum(sizes) > FRAME_BYTES_MAX:
         raise ValueError("the sizes of the outputs are out of range")
     if len(body) < sum(sizes):

@@ -58,7 +58,8 @@ class ContentServer:
         self.downloads: dict[str, Download] = {}  # in progress on this node, by digest
         self.download_began = Event(loop.timers)
         self.on_sent: Callable[[str, int], object] = lambda digest, size: None
-        self._loop, self._store = loop, store
+        self._loop = loop
+        self._store = store
         self._urgent = 0  # uploads in progress that are not spare copies
         self._packed: dict[str, PackedCopy] = {}  # by digest; the newest is last
         streams.handlers[Service.CONTENT] = lambda stream, **args: self._serve(
@@ -101,7 +102,8 @@ class ContentServer:
     async def _send(
         self, stream: Stream, request: ContentRequest, blocks: Iterator[Block]
     ) -> None:
-        digest, is_spare = request.digest, request.is_spare
+        digest = request.digest
+        is_spare = request.is_spare
         if request.is_packed:
             upload = Upload(stream)
             pieces = upload.pieces(blocks)
@@ -122,7 +124,8 @@ class ContentServer:
 
     async def _blocks(self, request: ContentRequest) -> Iterator[Block] | None:
         """Return a file's blocks for a thread to read, or None if it is not here."""
-        digest, until = request.digest, self._loop.clock() + COMING_S
+        digest = request.digest
+        until = self._loop.clock() + COMING_S
         path = self._store.contents.path(digest)
         while True:
             download = self.downloads.get(digest)
@@ -147,7 +150,8 @@ class ContentServer:
         self, request: ContentRequest, packed: PackedCopy, download: Download | None
     ) -> Iterator[Block]:
         """In a thread: yield the blocks as they arrived, if they suit the reader."""
-        contents, has_same_base = self._store.contents, request.base == packed.base
+        contents = self._store.contents
+        has_same_base = request.base == packed.base
         with ExitStack() as stack:
             is_compared = request.is_packed and not has_same_base
             base = open_base(contents, request.base, stack) if is_compared else None

@@ -29,7 +29,9 @@ class Receiver:
     """Serves one node's part of an update. `leave` ends the node's work."""
 
     def __init__(self, config: Settings, loop: Loop, leave: Callable[[], None]) -> None:
-        self._config, self._loop, self._leave = config, loop, leave
+        self._config = config
+        self._loop = loop
+        self._leave = leave
         self._folder = os.path.join(config.home, FOLDER)
 
     async def serve(

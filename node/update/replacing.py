@@ -109,7 +109,8 @@ def _write_journal(
     switching.drop(journal)
     written = []
     for path, data in changed.items():
-        new, old = f"{switching.NEW}/{path}", f"{switching.OLD}/{path}"
+        new = f"{switching.NEW}/{path}"
+        old = f"{switching.OLD}/{path}"
         write_file(f"{journal}/{new}", data)
         try:
             link_or_copy(f"{target}/{path}", f"{journal}/{old}")

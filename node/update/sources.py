@@ -83,7 +83,8 @@ class Sources:
         if not self._path_of(module):
             self.faults.add(module.replace(".", "/") + ".py is missing")
         while module not in ("", "python"):  # That folder is not a package.
-            path, module = self._path_of(module), module.rpartition(".")[0]
+            path = self._path_of(module)
+            module = module.rpartition(".")[0]
             if path and path not in self.needed:
                 self.needed.add(path)
                 self._unread.append(path)
@@ -113,7 +114,8 @@ class Sources:
         return self._globals[path]
 
     def _follow(self, path: str) -> None:
-        text, package = self._text_of(path), path.split("/")[:-1]
+        text = self._text_of(path)
+        package = path.split("/")[:-1]
         try:
             tree = ast.parse(text, path)
         except (SyntaxError, ValueError) as error:

@@ -29,7 +29,8 @@ def finish(journal: str) -> OSError | None:
 
     Raises OSError if neither is possible; the journal then stays.
     """
-    target, problem = os.path.dirname(os.path.dirname(journal)), None
+    target = os.path.dirname(os.path.dirname(journal))
+    problem = None
     try:
         with open(f"{journal}/{PLAN}") as file:
             changed, obsolete = json.load(file)
@@ -63,7 +64,8 @@ def _install(
 
 def _undo(journal: str, target: str, changed: list[str]) -> None:
     for path in changed:
-        old, unused = f"{journal}/{OLD}/{path}", f"{journal}/{FAILED}/{path}"
+        old = f"{journal}/{OLD}/{path}"
+        unused = f"{journal}/{FAILED}/{path}"
         if os.path.lexists(unused):
             continue
         if os.path.lexists(old + ABSENT):

@@ -82,7 +82,8 @@ def copy_state(home: str, copy: str) -> None:
     """Copy the state of a stopped node for a trial."""
     os.mkdir(copy, 0o700)
     for name, copy_file in STATE.items():
-        source, target = f"{home}/{name}", f"{copy}/{name}"
+        source = f"{home}/{name}"
+        target = f"{copy}/{name}"
         if os.path.isdir(source):
             _copy_folder(source, target, copy_file)
         elif os.path.exists(source):

@@ -55,7 +55,8 @@ class ChunkCache:
     """The cache in a state directory. Several processes may use it."""
 
     def __init__(self, state: str) -> None:
-        self._state, self._folder = state, f"{state}/views/chunks"
+        self._state = state
+        self._folder = f"{state}/views/chunks"
         self._written = 0  # bytes since the last trim
 
     def stored(self, name: str) -> bytes:
@@ -92,7 +93,9 @@ class ChunkCache:
 
         Returns the size of those that are left.
         """
-        self._written, files, total = 0, [], 0
+        self._written = 0
+        files = []
+        total = 0
         with suppress(OSError):
             for each in list(os.scandir(self._folder)):
                 with suppress(FileNotFoundError):

@@ -185,7 +185,8 @@ def pack_index(index: DirectoryIndex) -> bytes:
         or _lines.put(path, rows, entries.as_json({path: rows})[1:-1], len(rows) + 1)
         for path, rows in index.folders.items()
     ]
-    head, tail = entries.as_json(index[:2])[:-1], entries.as_json(index[3:])[1:]
+    head = entries.as_json(index[:2])[:-1]
+    tail = entries.as_json(index[3:])[1:]
     return zlib.compress(b"%s,{\n%s\n},%s" % (head, b",\n".join(lines), tail), 1)
 
 

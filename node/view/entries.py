@@ -36,7 +36,8 @@ class Denied(Exception):
 
     def __init__(self, why: str, path: str) -> None:
         super().__init__(why, path)
-        self.why, self.path = why, path
+        self.why = why
+        self.path = path
 
 
 class FileRow(NamedTuple):

@@ -51,7 +51,8 @@ class TraceFile:
     def __init__(self, path: str) -> None:
         self.path = path
         folders, seen, spans = sequence(entries.unpack(read_table(path)))
-        self.folders, self.seen = mapping(folders), mapping(seen)
+        self.folders = mapping(folders)
+        self.seen = mapping(seen)
         self._spans = mapping(spans)
 
     def listing(self, path: str) -> Folder | None:

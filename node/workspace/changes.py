@@ -81,11 +81,14 @@ class Comparison:
     """Of the workspace at `top` with its start. `now_ns` is its file system's clock."""
 
     def __init__(self, top: str, start: Baseline, now_ns: Callable[[], int]) -> None:
-        self._top, self._now_ns = top, now_ns
+        self._top = top
+        self._now_ns = now_ns
         self._group = -1  # of the workspace, and so of new files in it
         self._placed, self._started_ns, self._has_modes, self._stand_ins = start[:4]
-        self._dummies, self._lent = start.dummies, start.lent
-        self._is_live, self._read = start.is_live, start.read
+        self._dummies = start.dummies
+        self._lent = start.lent
+        self._is_live = start.is_live
+        self._read = start.read
         self._untouched: set[str] = set()  # files whose signatures prove that
         self._below_replaced: set[str] = set()  # paths in stand-ins that are gone
 
@@ -159,7 +162,8 @@ class Comparison:
 
     def _fold(self, database: str, present: dict[str, os.stat_result]) -> None:
         group = {database + end for end in ("", *sqlite_files.COMPANIONS)}
-        given, found = self._placed, [path for path in group if path in present]
+        given = self._placed
+        found = [path for path in group if path in present]
         if all(p in given and self._is_untouched(given[p], present[p]) for p in found):
             return
         sqlite_files.fold(self._full(database))
@@ -190,7 +194,8 @@ class Comparison:
     def _scan_directory(
         self, prefix: str, is_given: bool, problems: list[str]
     ) -> Iterator[tuple[str, os.stat_result]]:
-        directory, names = self._full(prefix), []
+        directory = self._full(prefix)
+        names = []
         try:
             names = os.listdir(directory)
         except OSError as error:
@@ -267,7 +272,8 @@ class Comparison:
         return target
 
     def _is_untouched(self, placed: PlacedEntry, status: os.stat_result) -> bool:
-        before, now = placed.signature, signature(status)
+        before = placed.signature
+        now = signature(status)
         full = self._full(placed.entry.path)
         # With links at home, an equal file may have come from a second name of itself.
         is_replaced = self._stand_ins.are_present and now.inode != before.inode

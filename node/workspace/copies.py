@@ -49,7 +49,9 @@ class Copies:
     """The files of runs in `directory`. Their notes are in the directory `notes`."""
 
     def __init__(self, directory: str, notes: str, contents: ContentStore) -> None:
-        self._directory, self._notes, self._contents = directory, notes, contents
+        self._directory = directory
+        self._notes = notes
+        self._contents = contents
         self._idle_name = run_name(os.urandom(8).hex())  # as if idle copies had a run
         prefix = os.path.join(directory, self._idle_name)
         self._reuse = Reuse(prefix, partial(self.note, self._idle_name))

@@ -50,7 +50,8 @@ class DummyFiles:
     def remove_others(self, wanted: Mapping[str, Entry]) -> None:
         """Remove those that the next run is not to find."""
         for path in list(self.signatures):
-            old, new = self._entries[path], wanted.get(path)
+            old = self._entries[path]
+            new = wanted.get(path)
             if new is not old and new != old:
                 os.unlink(f"{self._top}/{path}")
                 del self.signatures[path]
@@ -117,4 +118,5 @@ class DummyFiles:
         with self._lock:
             if self._watcher is not None:
                 self._watcher.close()
-            self._watcher, self.signatures = None, {}
+            self._watcher = None
+            self.signatures = {}

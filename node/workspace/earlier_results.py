@@ -86,7 +86,9 @@ class EarlierResults:
     def __init__(
         self, streams: Streams, transfers: Transfers, queue: ChainQueue | None = None
     ) -> None:
-        self._streams, self._transfers, self._queue = streams, transfers, queue
+        self._streams = streams
+        self._transfers = transfers
+        self._queue = queue
         self._received: deque[ReceivedResults] = deque(maxlen=KEPT_MAX)
         self._answers: deque[_Answer] = deque(maxlen=KEPT_MAX)  # given or got
 
@@ -120,7 +122,8 @@ class EarlierResults:
         Raises OSError or BadManifest. If a manifest is lost, its task runs again.
         """
         links = await self.links(record)
-        kept, others = self._kept(links, directory), list(self._received)
+        kept = self._kept(links, directory)
+        others = list(self._received)
         if kept is not None:
             return kept
         known: dict[str, Manifest] = {}
@@ -203,7 +206,8 @@ def _read(
 ) -> ReceivedResults:
     known.update((digest, load_manifest(each)) for digest, each in sources.items())
     manifests = {link.digest: known[link.digest] for link in links}
-    results, outside = [], {}
+    results = []
+    outside = {}
     for link in links:
         manifest = manifests[link.digest]
         if link.may_write_outside:
@@ -231,7 +235,9 @@ def _read(
 
 def _split(part: Manifest, directory: str) -> tuple[Manifest, Manifest]:
     """Divide a result for / into one for a later task's directory, and the rest."""
-    prefix, near, far = directory.strip("/") + "/", {}, {}
+    prefix = directory.strip("/") + "/"
+    near = {}
+    far = {}
     for path, entry in part.entries.items():
         if part.is_marked and path.startswith(prefix):
             near[path[len(prefix) :]] = entry._replace(path=path[len(prefix) :])

@@ -58,7 +58,8 @@ class InputsInPlace:
         self, contents: ContentStore, node: str, paths: set[str], follows_others: bool
     ) -> None:
         self.paths = paths
-        self._contents, self._node = contents, node
+        self._contents = contents
+        self._node = node
         self._follows_others = follows_others
         self._references: dict[str, Reference] = {}  # by path
         self._owners: dict[tuple[str, str], None] = {}  # paths, with their owners

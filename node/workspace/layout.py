@@ -33,7 +33,8 @@ class Listing:
     def __init__(
         self, entries: Mapping[str, Entry], earlier: Mapping[str, Entry]
     ) -> None:
-        self.entries, self.earlier = entries, earlier
+        self.entries = entries
+        self.earlier = earlier
         self.files: dict[str, dict[str, Entry]] = {}  # by directory, then by path
         self.others: list[Entry] = []  # directories and links, outermost first
         for path, entry in {**entries, **earlier}.items():
@@ -66,7 +67,8 @@ class Layout:
         self._first: tuple[Manifest, dict[str, Item]] = (NO_MANIFEST, {})
         self._listing = Listing({}, {})
         if previous is not None:
-            self._first, self._listing = previous._first, previous._listing
+            self._first = previous._first
+            self._listing = previous._listing
 
     def is_unsent(self, path: str) -> bool:
         """Return whether a path is an earlier result that the task does not receive."""
@@ -155,7 +157,8 @@ class Layout:
         written: dict[str, str] = {}  # path -> version, by the writes so far
         conflicts = set()
         for _, item, _ in writes:
-            entry, path = item.entry, item.entry.path
+            entry = item.entry
+            path = item.entry.path
             leads_to_named = entry.kind is Kind.DIRECTORY and path in names.parents
             if not (path in wanted or path in self.items or leads_to_named):
                 continue
@@ -168,8 +171,10 @@ class Layout:
 
     def _as_input(self, item: Item) -> Item:
         """Give an earlier result what this task knows about the links at home."""
-        result, own = item.entry, self.items.get(item.entry.path)
-        stands_in, reach = False, Reach.POSSIBLE
+        result = item.entry
+        own = self.items.get(item.entry.path)
+        stands_in = False
+        reach = Reach.POSSIBLE
         if own is not None:
             stands_in = own.entry.stands_in and not result.is_recreated
             reach = own.entry.reach

@@ -29,7 +29,9 @@ class SharedLayer(LowerLayer):
 
     def __init__(self, files: RunFiles, source: Hashable, name: str) -> None:
         super().__init__(WorkspaceDirectory(files.folder_of(name), files.contents))
-        self.source, self.name, self.users = source, name, 0
+        self.source = source
+        self.name = name
+        self.users = 0
         self.building = threading.Lock()
         self.is_built = False
 
@@ -38,7 +40,8 @@ class SharedLayers:
     """Those of one node. Each lasts for as long as a slot has it."""
 
     def __init__(self, files: RunFiles) -> None:
-        self._files, self._lock = files, threading.Lock()
+        self._files = files
+        self._lock = threading.Lock()
         self._by_source: dict[Hashable, SharedLayer] = {}
         self._count = 0
 

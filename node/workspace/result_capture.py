@@ -65,7 +65,9 @@ class ResultCapture:
     """Stores the changes in the workspace at `top`; `scratch` is on the state disk."""
 
     def __init__(self, contents: ContentStore, top: str, scratch: str) -> None:
-        self._contents, self._top, self._scratch = contents, top, scratch
+        self._contents = contents
+        self._top = top
+        self._scratch = scratch
         self.lasting = os.path.dirname(top)  # on the same disk, and outlives it
         self.root = ""  # where the entries with absolute paths are
         self.seeks_own_path = False  # in small results, which would be wrong at home
@@ -191,7 +193,8 @@ class ResultCapture:
     def _overflow(self, path: str, digest: str) -> str:
         """Keep a content beside the workspace, with a link to it in the store."""
         name = f"{OVERFLOW_PREFIX}{digest[:16]}{os.urandom(4).hex()}"
-        kept, link = f"{self.lasting}/{name}", f"{self._scratch}/{name}"
+        kept = f"{self.lasting}/{name}"
+        link = f"{self._scratch}/{name}"
         os.rename(path, kept)
         try:
             os.symlink(kept, link)

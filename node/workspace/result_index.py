@@ -82,7 +82,8 @@ class ResultIndex:
         others: Iterable[ResultIndex] = (),
         taken: frozenset[str] = frozenset(),
     ) -> None:
-        self.results, self._taken = results, taken
+        self.results = results
+        self._taken = taken
         self.writes: dict[str, list[EarlierWrite]] = {}  # by path, in order
         self.latest: dict[str, Entry] = {}  # within the directory, removals too
         self.present: dict[str, Entry] = {}  # the same without the removals
@@ -129,11 +130,13 @@ class ResultIndex:
     # --- building it ------------------------------------------------------------------
 
     def _copy(self, base: ResultIndex) -> None:
-        self.writes, self._paths = base.writes.copy(), base._paths
+        self.writes = base.writes.copy()
+        self._paths = base._paths
         self.latest, self.present = base.latest.copy(), base.present.copy()
         self.confined, self._unchecked = base.confined.copy(), base._unchecked.copy()
         self._from_above = base._from_above.copy()
-        self._not_directories, self._count = base._not_directories.copy(), base._count
+        self._not_directories = base._not_directories.copy()
+        self._count = base._count
 
     def _extend(self, results: Sequence[EarlierResult]) -> None:
         changed: dict[str, list[EarlierWrite]] = {}

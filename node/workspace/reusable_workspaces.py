@@ -32,7 +32,8 @@ class ReusableWorkspace:
 
     def __init__(self, slots: ReusableWorkspaces, name: str, inner: str) -> None:
         files = slots.files
-        self.name, self.job = name, ""
+        self.name = name
+        self.job = ""
         self.folder = files.folder_of(name)
         self.workspace = WorkspaceDirectory(self.folder + inner, files.contents)
         self.thread = files.loop.thread()
@@ -65,7 +66,8 @@ class ReusableWorkspace:
         return self._shared
 
     def _release_shared(self) -> None:
-        layer, self._shared = self._shared, None
+        layer = self._shared
+        self._shared = None
         if layer is not None:
             self._slots.shared_layers.release(layer)
 
@@ -87,7 +89,9 @@ class ReusableWorkspaces:
     """The workspaces among some `files`."""
 
     def __init__(self, files: RunFiles, chains: EarlierResults) -> None:
-        self.files, self.chains, self._loop = files, chains, files.loop
+        self.files = files
+        self.chains = chains
+        self._loop = files.loop
         self.shared_layers = SharedLayers(files)
         self._idle: list[ReusableWorkspace] = []
         self._load_manifest = lru_cache(MANIFESTS_MAX)(load_manifest)

@@ -45,7 +45,9 @@ class Reuse:
     """Idle copies, whose paths begin with `prefix`. `note` is told each beforehand."""
 
     def __init__(self, prefix: str, note: Callable[[str], None]) -> None:
-        self._prefix, self._note, self._numbers = prefix, note, count()
+        self._prefix = prefix
+        self._note = note
+        self._numbers = count()
         self._in_use: dict[str, list[Copy]] = {}  # by run
         self._idle: list[Copy] = []
 

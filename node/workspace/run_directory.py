@@ -37,17 +37,21 @@ class RunDirectory:
     slot: ReusableWorkspace
 
     def __init__(self, slots: ReusableWorkspaces, run: GrantedRun, way: Way) -> None:
-        self.slots, self.files, self.record = slots, slots.files, run.record
+        self.slots = slots
+        self.files = slots.files
+        self.record = run.record
         self.notes: list[str] = []  # for the user
         self.fetched: list[str] = []  # digests; the store keeps them until released
         self.takes_all_results = False  # of earlier tasks, whatever it names
         self.has_interims = False  # see node/runs/interim.py
         submitter = run.record.needs.submitter
         self._monitors_itself = submitter is not None and submitter.monitors_itself
-        self._name, self._way = run_name(run.key), way
+        self._name = run_name(run.key)
+        self._way = way
         self._kind = self._inner = ""  # Only runs of one kind share a workspace.
         if way is not Way.PLAIN:
-            self._kind, self._inner = way.value, VIEWS_INNER
+            self._kind = way.value
+            self._inner = VIEWS_INNER
         elif self._monitors_itself:
             # With private folders above it, its monitor can tell what ".." stands for,
             # and a write there harms none of the node's files.
@@ -64,7 +68,8 @@ class RunDirectory:
         record = self.record
         # A job that it runs after is over, and had many of the same files.
         jobs = [job + self._kind for job in (record.label, *record.needs.after)]
-        self.slot, self._is_taken = self.slots.take(self._name, jobs, self._inner), True
+        self.slot = self.slots.take(self._name, jobs, self._inner)
+        self._is_taken = True
         if record.needs.workspace is None or not record.needs.after:
             return None
         try:
@@ -85,7 +90,8 @@ class RunDirectory:
 
         Returns why the run fails, if it needs a user's file that has changed.
         """
-        thread, needs = self.slot.thread, self.record.needs
+        thread = self.slot.thread
+        needs = self.record.needs
         origins = received.origins if received else {}
         items: list[Item] = []
         try:
@@ -130,7 +136,8 @@ class RunDirectory:
         return [item for item in items if is_stored(item.entry.digest)]
 
     def _release_fetched(self) -> None:
-        fetched, self.fetched = self.fetched, []
+        fetched = self.fetched
+        self.fetched = []
         if fetched:
             self.files.contents.release(fetched)
 
@@ -172,11 +179,14 @@ class RunDirectory:
 
     def prepared(self) -> PreparedRun:
         """Return how the task starts in the workspace."""
-        needs, workspace = self.record.needs, self.slot.workspace
+        needs = self.record.needs
+        workspace = self.slot.workspace
         variables = {"LEORONIC_WORKSPACE": workspace.path}
         if self._monitors_itself:
             variables[WAY_VARIABLE] = self._way.value
-        stdin, umask, given = os.devnull, None, needs.workspace
+        stdin = os.devnull
+        umask = None
+        given = needs.workspace
         if given is not None:
             variables.update(text.partition("=")[::2] for text in given.env)
             stdin = self.files.contents.path(given.stdin) if given.stdin else stdin
@@ -214,7 +224,8 @@ class RunDirectory:
         return result
 
     def _finish(self, collect: Callable[[], T]) -> tuple[T, bool]:
-        workspace, is_reusable = self.slot.workspace, False
+        workspace = self.slot.workspace
+        is_reusable = False
         try:
             result = collect()
             if self._may_be_reused and self._changes is not None:

@@ -32,8 +32,11 @@ class RunFiles:
         contents: ContentStore,
         open_way: Callable[[Sequence[GrantedRun], LackRecorder], RunWay],
     ) -> None:
-        self.loop, self.directory, self.notes = loop, directory, notes
-        self.contents, self._open_way = contents, open_way
+        self.loop = loop
+        self.directory = directory
+        self.notes = notes
+        self.contents = contents
+        self._open_way = open_way
         self.copies = Copies(directory, notes, contents)
         self.copier = loop.thread()  # for all seven-field tasks: they share a directory
         self.is_closed = False

@@ -186,8 +186,11 @@ class Snapshot:
         self.stored: list[str] = []  # digests, to be released if the add fails
         self.sources: Mapping[str, str] = {}  # where some paths are to be read instead
         self.in_place: InputsInPlace | None = None  # the files that are not copied
-        self._contents, self._top = contents, top
-        self._follow, self._optional, self._reach = follow, optional, reach
+        self._contents = contents
+        self._top = top
+        self._follow = follow
+        self._optional = optional
+        self._reach = reach
         self._entries: dict[str, Entry] = {}
         self._large: dict[str, File] = {}
         self._parents: set[str] = set()
@@ -362,7 +365,8 @@ class Snapshot:
 
     def _bundle(self, tasks: Iterable[Sequence[str]]) -> None:
         """Store those of the tasks' paths in bundles that are in none yet."""
-        bundles, bundle_of = [_Bundle()], self._bundle_of
+        bundles = [_Bundle()]
+        bundle_of = self._bundle_of
         for paths in tasks:
             new = [path for path in paths if path not in bundle_of]
             size = sum(

@@ -116,7 +116,9 @@ class WorkspaceDirectory:
             self._build(layout, is_cancelled)
 
     def _build(self, layout: Layout, is_cancelled: Callable[[], bool]) -> None:
-        self.beneath, self.lent, self._items = {}, layout.lent, layout.items
+        self.beneath = {}
+        self.lent = layout.lent
+        self._items = layout.items
         self.originals = layout.lent.values()
         try:
             self.dummies.remove_others(layout.dummies)
@@ -243,10 +245,8 @@ class WorkspaceDirectory:
                     full, entry.mode | (0o500 if entry.kind is Kind.DIRECTORY else 0)
                 )
             set_time(full, times[entry.path], is_link=entry.kind is Kind.LINK)
-            look, generation = (
-                signature(os.lstat(full)),
-                generations.get(entry.path, b""),
-            )
+            look = signature(os.lstat(full))
+            generation = generations.get(entry.path, b"")
             self._placed[entry.path] = PlacedEntry(entry, look, generation)
 
     def _start_clock(self, written_bytes: int) -> None:
@@ -303,8 +303,10 @@ class WorkspaceDirectory:
     def _as_input(self, change: Entry) -> PlacedEntry | None:
         if change.kind is Kind.REMOVED:
             return None
-        full, generation = self._full(change.path), b""
-        look, old = signature(os.lstat(full)), self._placed.get(change.path)
+        full = self._full(change.path)
+        generation = b""
+        look = signature(os.lstat(full))
+        old = self._placed.get(change.path)
         entry = Entry(change.path, change.kind, change.mode, change.time_ns)
         if old is not None and old.entry.kind is change.kind:
             entry = entry._replace(stands_in=old.entry.stands_in, reach=old.entry.reach)
@@ -387,7 +389,8 @@ class WorkspaceDirectory:
         """Remove the directory, with all that is in it."""
         self.release()
         self.dummies.close()
-        self._placed, self._started_ns = {}, 0
+        self._placed = {}
+        self._started_ns = 0
         with suppress(FileNotFoundError):
             remove_tree(self.path)
 

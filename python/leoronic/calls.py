@@ -45,9 +45,12 @@ class Future(BaseFuture):
 
     def __init__(self, captured: Captured, withdraw: Callable[[Future], bool]) -> None:
         super().__init__()
-        self.id, self.name = captured.request.id, captured.name
-        self.needs, self.files = captured.needs, captured.files
-        self.request, self.blobs = captured.request, captured.blobs
+        self.id = captured.request.id
+        self.name = captured.name
+        self.needs = captured.needs
+        self.files = captured.files
+        self.request = captured.request
+        self.blobs = captured.blobs
         self.submitted_at = time.monotonic()
         # Older copies of files must be checked. An earlier run may have left some here.
         self.files_since = self.submitted_at

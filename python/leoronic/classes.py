@@ -85,7 +85,8 @@ def rebuild(token: str, module: str, qualname: str, recipe: Recipe) -> type:
     if cls is None:
         make, arguments = recipe
         cls = make(qualname.rpartition(".")[2], module, *arguments)
-        cls.__module__, cls.__qualname__ = module, qualname
+        cls.__module__ = module
+        cls.__qualname__ = qualname
         remember(token, cls)
         _received.append(cls)
     return cls
@@ -155,7 +156,8 @@ def recipe_of(cls: type) -> Recipe:
 
 
 def _enum_recipe(cls: type[enum.Enum]) -> Recipe:
-    own, members = vars(cls), cls.__members__
+    own = vars(cls)
+    members = cls.__members__
     values = tuple((name, member._value_) for name, member in members.items())
     has_constructor = any(
         _is_function(vars(base).get(name))

@@ -87,7 +87,8 @@ class Cluster(futures.Executor):
         self._options = pool_options.parse(
             name or "", send, max_workers, python, requirements, run_options
         ).with_calls_per_process(max_tasks_per_child)
-        self._initializer, self._initargs = initializer, tuple(initargs)
+        self._initializer = initializer
+        self._initargs = tuple(initargs)
         self._backlog = OpenCalls(ProgressBar() if progress else None)
         self._backlog.has_initializer = initializer is not None
         self._session = Session(self._options, self._backlog)
@@ -180,7 +181,8 @@ class Cluster(futures.Executor):
         with self._setup_lock:
             if self._setup is None:
                 self._setup = self._capture_setup()
-        paths, is_burst = [*self._options.send, *send], bool(self._backlog.open)
+        paths = [*self._options.send, *send]
+        is_burst = bool(self._backlog.open)
         captured = self._capturer.capture(
             function, calls, paths, is_burst, is_stable, command
         )

@@ -165,7 +165,8 @@ class Backend(
 
     def retrieve_result_callback(self, future: BaseFuture) -> object:
         """Return a finished batch's results, or raise its error."""
-        batch, results = self._futures[future], cast("list[object]", future.result())
+        batch = self._futures[future]
+        results = cast("list[object]", future.result())
         batch.apply(cast("list[Change]", results[len(batch.items) :]))
         return results[: len(batch.items)]
 

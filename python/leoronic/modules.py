@@ -48,7 +48,8 @@ def location_of(name: str) -> str:
 
 def is_standard(name: str) -> bool:
     """Return whether every node has a module: the standard library, or this package."""
-    top, location = top_level(name), location_of(name)
+    top = top_level(name)
+    location = location_of(name)
     if top in sys.builtin_module_names or top == "leoronic" or location == "frozen":
         return True
     return location.startswith(LIBRARY) and "-packages/" not in location
@@ -130,9 +131,11 @@ def source_of(name: str) -> Source | None:
     module = sys.modules.get(name)
     spec = find_unloaded(name) if module is None else vars(module).get("__spec__")
     if module is not None:
-        path, folders = vars(module).get("__file__"), vars(module).get("__path__")
+        path = vars(module).get("__file__")
+        folders = vars(module).get("__path__")
     elif spec is not None:
-        path, folders = spec.origin, spec.submodule_search_locations
+        path = spec.origin
+        folders = spec.submodule_search_locations
     else:
         return None
     if not path and folders:  # a namespace package

@@ -178,7 +178,8 @@ def make_function(
     code: bytes, namespace: Namespace, cells: tuple[tuple[str, Cell], ...]
 ) -> types.FunctionType:
     """Make a function whose cells are still empty, since they may refer to it."""
-    loaded, by_name = import_code(code), dict(cells)
+    loaded = import_code(code)
+    by_name = dict(cells)
     closure = tuple(by_name.get(name) or make_cell() for name in loaded.co_freevars)
     namespace.setdefault("__builtins__", builtins)
     return types.FunctionType(loaded, namespace, None, None, closure)

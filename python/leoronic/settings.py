@@ -263,7 +263,8 @@ def _assign(module: str, path: str, key: str, value: object) -> None:
 
 
 def _put(module: str, path: Sequence[object], value: object) -> None:
-    owner, last = follow(module, path[:-1]), path[-1]
+    owner = follow(module, path[:-1])
+    last = path[-1]
     _assigned[module, tuple(path)] = None
     if isinstance(last, str):
         setattr(owner, last, value)
@@ -274,7 +275,8 @@ def _put(module: str, path: Sequence[object], value: object) -> None:
     elif isinstance(owner, set):
         owner ^= owner ^ cast("set[object]", value)
     else:
-        table, items = cast("Keywords", owner), cast("Keywords", value)
+        table = cast("Keywords", owner)
+        items = cast("Keywords", value)
         for key in set(table) - set(items):
             del table[key]
         # A bare object stands for "not set", and the library knows only its own.

@@ -71,7 +71,8 @@ def _export(code: CodeType, filename: str) -> Exported:
     postpones = bool(code.co_flags & ANNOTATIONS_FLAG)
     candidates = (_find_in(text, code, postpones) for text in _texts_of(filename))
     excerpt = next(filter(None, candidates), None)
-    name, line = code.co_name, code.co_firstlineno
+    name = code.co_name
+    line = code.co_firstlineno
     portable = Portable(
         MAGIC_NUMBER, marshal.dumps(code), filename, name, line, postpones, excerpt
     )

@@ -106,7 +106,8 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
             )
 
     def _task(self, job: SnakemakeJob) -> JobTask:
-        workflow, variables = self.workflow, self._variables()
+        workflow = self.workflow
+        variables = self._variables()
         inputs = job_files.inputs(job, workflow)
         outside = job_files.outside(job, workflow)
         script = shell_rules.plain_command(job, workflow)
@@ -131,8 +132,10 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
 
     def _through_snakemake(self, job: SnakemakeJob, task: JobTask) -> JobTask:
         """Return a task in which Snakemake reads the workflow, and runs this job."""
-        workflow, sources = self.workflow, self._sources.outside(job)
-        hints, texts = ["snakemake", *_naming(sources), *task.hints], parameters(job)
+        workflow = self.workflow
+        sources = self._sources.outside(job)
+        hints = ["snakemake", *_naming(sources), *task.hints]
+        texts = parameters(job)
         is_anchored = task.is_anchored or self._has_moved or bool(sources)
         for member in rules.members(job):
             if shell_rules.is_cached(member, workflow):
@@ -183,7 +186,8 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
 
     def additional_general_args(self) -> str:
         """Return the options that Snakemake drops or misquotes."""
-        workflow, words = self.workflow, []
+        workflow = self.workflow
+        words = []
         if workflow.workflow_settings.cache is not None:
             words += ["--cache", *workflow.workflow_settings.cache]
         if workflow.config_settings.config_args:

@@ -45,7 +45,8 @@ class Client:
     """Runs a task from its creation on. Raises OSError if it cannot be started."""
 
     def __init__(self, leoronic: str, task: JobTask) -> None:
-        self._leoronic, self._task = leoronic, task
+        self._leoronic = leoronic
+        self._task = task
         self._lock = threading.Lock()  # Snakemake polls in a thread of its own.
         self._starts_left = STARTS_MAX
         self._process = self._start()

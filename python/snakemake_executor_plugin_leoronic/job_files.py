@@ -145,7 +145,8 @@ def copy_checks(job: SnakemakeJob) -> list[PathCheck]:
     """
     checks = []
     for path in filter(inside, filter(os.path.isabs, map(str, job.input))):
-        own, sent = shlex.quote(path), shlex.quote(f"./{inside(path)}")
+        own = shlex.quote(path)
+        sent = shlex.quote(f"./{inside(path)}")
         test = f"[[ ! -e {own} || {own} -ef {sent} ]] || diff -rq {own} {sent}"
         checks.append(PathCheck(path, test))
     return checks

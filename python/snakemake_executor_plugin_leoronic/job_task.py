@@ -64,7 +64,9 @@ def invocation(task: JobTask) -> Invocation:
     paths = list(dict.fromkeys([*task.inputs, *filter(os.path.exists, task.extras)]))
     sent = _first(paths[:SENDS_MAX], SENDS_BYTES_MAX)
     is_anchored = task.is_anchored or len(sent) < len(paths)
-    setup, directory, stdin = _setup(task), os.getcwd(), ""
+    setup = _setup(task)
+    directory = os.getcwd()
+    stdin = ""
     command = f"bash -c {shlex.quote(task.script)}"
     if not _fits(setup + command):
         # Standard input has no such limit, but its paths are not redirected.

@@ -57,7 +57,8 @@ def inherited_variables() -> dict[str, str]:
 
     With that entry, `python3` would count as missing on nodes that lack the folder.
     """
-    variables, ours = dict(os.environ), Path(__file__).resolve().parents[1]
+    variables = dict(os.environ)
+    ours = Path(__file__).resolve().parents[1]
     if "PYTHONPATH" in variables and (ours.parent / "leoronic").is_file():
         entries = variables.pop("PYTHONPATH").split(os.pathsep)
         others = [entry for entry in entries if Path(entry).resolve() != ours]

@@ -28,7 +28,8 @@ def command_of(job: SnakemakeJob) -> str | None:
     from snakemake.shell import shell
     from snakemake.utils import format as format_in_frame
 
-    function, texts = job.rule.run_func, []
+    function = job.rule.run_func
+    texts = []
     if not job.is_shell or function.__globals__.get("shell") is not shell:
         return None
 

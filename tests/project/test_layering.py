@@ -104,6 +104,7 @@ CONNECTIONS = {
 # Outside the optional parts, only these modules may use these words in their code. They
 # store a feature, derive properties from it, or name it to the user. Others ask for a
 # property of records/submitter.py or records/node_properties.py.
+# The last two for borrowing have the words in other meanings.
 FEATURE_WORDS = {
     "is_pool|warm_worker": "records.submitter",
     "borrow|pilot|(?<![a-z])lease(?![a-z])": """
@@ -113,7 +114,7 @@ FEATURE_WORDS = {
         cluster.scheduling.way_choice commands.machines.config commands.verbs
         node.__init__ node.config.node_settings node.contents.confinement
         node.contents.protected node.links.services node.update.__init__
-        node.delivery.writers python.leoronic.inputs.credentials""",  # other meanings
+        node.delivery.writers python.leoronic.inputs.credentials""",
     "diskless": """
         records.node_properties cluster.frames cluster.working.worker
         commands.following.progress commands.machines.nodes

@@ -20,7 +20,9 @@ class AddedInodes:
     """Compares the disk with an index and the names that were stored beside it."""
 
     def __init__(self, index: DirectoryIndex, names: NamesByFolder) -> None:
-        self._index, self._names, self._top = index, names, index.scope.directory
+        self._index = index
+        self._names = names
+        self._top = index.scope.directory
 
     def is_replaced(self, folder: str, since_ns: int) -> bool:
         """Return whether a folder of the directory, or one above it, is another now."""

@@ -65,10 +65,13 @@ def read_names(
     file system may hang, so it is entered only if it is named and answers.
     The paths of all links in those folders are returned too.
     """
-    top, paths = tree.top, set(sent)
+    top = tree.top
+    paths = set(sent)
     wanted = paths.union(*map(directories_above, paths))
     found: NamesByFolder = {TOP: {TOP: os.stat(top).st_ino}}
-    pending, room, spare = [(0, 0, "")], NAMES_MAX, FOLDERS_MAX
+    pending = [(0, 0, "")]
+    room = NAMES_MAX
+    spare = FOLDERS_MAX
     is_exact = lru_cache(maxsize=None)(has_exact_times)
     links: list[str] = []
     while pending and spare:

@@ -28,12 +28,15 @@ TICK_NS = 2 * 10**9  # by which a folder's time may lag, on the coarsest disks
 
 def confirm(source: FileSource, asker: Requester, request: Head) -> Head:
     """On the caller's machine: answer such a request. Blocks on the disk."""
-    known_ns, renewed = entries.whole(request["known"]) - TICK_NS, []
+    known_ns = entries.whole(request["known"]) - TICK_NS
+    renewed = []
     changed = list(_relisted(source, asker, mapping(request["listed"])))
     is_exact = lru_cache(maxsize=None)(has_exact_times)
     for given, seen in mapping(request["stamps"]).items():
-        folder, stamps = entries.parse_absolute(given), mapping(seen)
-        is_system, status = source.scope.is_system(folder), _status(folder)
+        folder = entries.parse_absolute(given)
+        stamps = mapping(seen)
+        is_system = source.scope.is_system(folder)
+        status = _status(folder)
         is_old = status and status.st_ctime_ns < known_ns and is_exact(status.st_dev)
         if is_system and not is_old:
             renewed.append(folder)

@@ -118,10 +118,12 @@ def _read(
     node: str,
     holders: OrderedDict[str, Sequence[str]],
 ) -> bytes:
-    path, row = parse_absolute(request["path"]), parse_row(request["row"])
+    path = parse_absolute(request["path"])
+    row = parse_row(request["row"])
     pairs = map(sequence, sequence(request["chunks"])[:CHUNKS_MAX])
     wanted = {entries.whole(n, 0, row.chunks - 1): string(own) for n, own in pairs}
-    key, may_refer = entries.version_key(path, row), flag(request["may_refer"])
+    key = entries.version_key(path, row)
+    may_refer = flag(request["may_refer"])
     referred: dict[int, str] = {}
 
     def claim(numbers: Sequence[int]) -> Sequence[int]:
@@ -170,8 +172,11 @@ class FileService:
         serves_views: bool,
         queries: JobQueries,
     ) -> None:
-        self._loop, self._site, self._find = loop, site, find
-        self._serves_views, self._queries = serves_views, queries
+        self._loop = loop
+        self._site = site
+        self._find = find
+        self._serves_views = serves_views
+        self._queries = queries
         self._packs: PackService | None = None
         self._cache = ChunkCache(site.own[0])
         self._sources: dict[tuple[str, bool], FileSource] = {}  # as for `source`

@@ -91,7 +91,9 @@ class FileSource:
     """The answers for the jobs with one index."""
 
     def __init__(self, index: DirectoryIndex, site: SourceSite) -> None:
-        self._index, self._scope, self._site = index, index.scope, site
+        self._index = index
+        self._scope = index.scope
+        self._site = site
         self._exposure = Exposure(index.scope, site.own, _relayed(index, site))
         self._note_links(index.scope.directory, index.rows())
         self._above_withheld: set[str] = set()  # These stay listed, even if ignored.
@@ -102,7 +104,8 @@ class FileSource:
                 self._exposure.credentials.note(full)
         self._noted: set[tuple[str, str, int]] = set()  # jobs, paths and versions
         self._shared: dict[tuple[Requester, str], bytes] = {}  # see `packed_listing`
-        self._shared_until, self._turn = 0.0, threading.Lock()
+        self._shared_until = 0.0
+        self._turn = threading.Lock()
         self._names = (
             AddedNames(site.own[0]).load(index.names, index.scope.directory)
             if index.names
@@ -220,7 +223,8 @@ class FileSource:
 
     def _all_as_added(self, asker: Requester, real: str, folder: Folder) -> Folder:
         """Amend some entries in place, and return them."""
-        rules, since_ns = bool(self._rules), asker.since_ns
+        rules = bool(self._rules)
+        since_ns = asker.since_ns
         for name in [n for n, r in folder.items() if rules or since_ns < r.changed_ns]:
             row = self._as_added(asker, real, name, folder[name])
             if row is None:
@@ -244,7 +248,8 @@ class FileSource:
         self, asker: Requester, path: str, listed: str, now: Folder
     ) -> tuple[str, FileRow]:
         """Return the entry for one of the names that a folder had at the add."""
-        name, was_folder = listed.rstrip("/"), listed.endswith("/")
+        name = listed.rstrip("/")
+        was_folder = listed.endswith("/")
         if name in now and now[name].is_directory == was_folder:
             return name, now[name]
         full = places.child_of(path, name)
@@ -296,7 +301,8 @@ class FileSource:
     def _as_added(
         self, asker: Requester, folder: str, name: str, row: FileRow
     ) -> FileRow | None:
-        path, top = places.child_of(folder, name), self._scope.directory
+        path = places.child_of(folder, name)
+        top = self._scope.directory
         if self._rules and places.is_within(folder, top):
             is_named = places.is_within_any(path, self._scope.unignored)
             is_named = is_named or path in self._above_withheld
@@ -420,7 +426,10 @@ class FileSource:
         self, asker: Requester, needed: Sequence[str], optional: Sequence[str]
     ) -> TakenFiles:
         """Store files of the directory as they were at the add, unless withheld."""
-        top, sources, rows, withheld = self._scope.directory, {}, {}, {}
+        top = self._scope.directory
+        sources = {}
+        rows = {}
+        withheld = {}
         for path in dict.fromkeys([*needed, *optional]):
             row = self._index.row(path) or self._index.withheld.get(path)
             full = places.child_of(top, path)
@@ -521,7 +530,8 @@ class FileSource:
 
 def _relayed(index: DirectoryIndex, site: SourceSite) -> list[str]:
     """Return the directories of a job that was added in a view of another machine."""
-    outer, directory = index.outer, index.scope.directory
+    outer = index.outer
+    directory = index.scope.directory
     if outer is None:
         return []
     if outer.signature == outer.scope.signature(indexing.signing_key(site.own[0])):

@@ -96,7 +96,8 @@ def signing_key(state: str) -> bytes:
 
 def describe(path: str, status: os.stat_result) -> FileRow | None:
     """Return the entry for a path; None for sockets, FIFOs and devices."""
-    mode, target = status.st_mode, ""
+    mode = status.st_mode
+    target = ""
     if stat.S_ISLNK(mode):
         target = os.readlink(path)
     elif not (stat.S_ISREG(mode) or stat.S_ISDIR(mode)):
@@ -111,7 +112,8 @@ def describe(path: str, status: os.stat_result) -> FileRow | None:
     times = status.st_mtime_ns, status.st_ctime_ns
     if not 0 <= times[0] | times[1] <= SIGNED_MAX:
         times = _clamped(times[0]), _clamped(times[1])
-    size, inode = status.st_size, status.st_ino
+    size = status.st_size
+    inode = status.st_ino
     return FileRow(mode, size, *times, inode, is_mine, target, status.st_dev)
 
 
@@ -192,7 +194,9 @@ def make_index(
     """List a directory, and sign the scope of a job that is added in it."""
     home = os.path.realpath(environ.get("HOME") or os.path.expanduser("~"))
     walk = _Walk(tree, claims, os.path.realpath(state))
-    only_top, sources, names = is_wide(tree.top, home), mount_sources(), ""
+    only_top = is_wide(tree.top, home)
+    sources = mount_sources()
+    names = ""
     is_complete = walk.run(only_top)
     if claims.keeps_names and not is_complete:
         found, links = read_names(tree, claims.sent, claims.words, sources)
@@ -363,13 +367,16 @@ class _Walk:
     def __init__(self, tree: Tree, claims: Claims, state: str) -> None:
         self.folders: dict[str, Folder] = {}
         self.targets: set[str] = set()  # of the links that lead out
-        self._tree, self._claims, self._state = tree, claims, state
+        self._tree = tree
+        self._claims = claims
+        self._state = state
         self._is_whole = True
         self._rules = ignore_rules(tree)
 
     def run(self, only_top: bool) -> bool:
         """Return whether all folders were listed."""
-        pending, room = deque([""]), self._claims.entries_max
+        pending = deque([""])
+        room = self._claims.entries_max
         if (
             ".git" in self._claims.sent
         ):  # Only what is listed can be lent; see lending.py.
@@ -442,7 +449,8 @@ class _Walk:
         )
 
     def _entries(self, directory: str, only_top: bool) -> Iterator[tuple[str, FileRow]]:
-        full, sent = self._tree.full(directory).rstrip("/"), self._claims.sent
+        full = self._tree.full(directory).rstrip("/")
+        sent = self._claims.sent
         if full == self._state:
             return
         is_named = places.is_within_any(directory, self._claims.unignored)
@@ -477,7 +485,8 @@ class _Walk:
 
     def _behind(self, path: str, link: FileRow) -> FileRow:
         """Return what a link leads to, if that is the user's and lies outside."""
-        tree, real = self._tree, _real(self._tree.full(path))
+        tree = self._tree
+        real = _real(self._tree.full(path))
         is_plain = not link.target.startswith("/") and places.is_within(real, tree.top)
         is_copied = path in tree.followed and self._is_chosen(path)
         is_system = places.is_system(real) and not _is_owned(real)

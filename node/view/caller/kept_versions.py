@@ -82,7 +82,8 @@ class KeptVersions:
 
     def versions(self, path: str) -> dict[FileRow, str]:
         """Return the kept versions of a file, each with where it is."""
-        folder, found = f"{self._folder}/{_name_of(path)}", {}
+        folder = f"{self._folder}/{_name_of(path)}"
+        found = {}
         with suppress(OSError):
             for name in os.listdir(folder):
                 with suppress(ValueError):

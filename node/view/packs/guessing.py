@@ -71,7 +71,8 @@ class _Guess:
     def add_binary(self, path: str, whole_bytes: int) -> bool:
         if not (path.startswith("/") and os.path.isfile(path)):
             return False
-        binary, size = elf.read_binary(path), os.path.getsize(path)
+        binary = elf.read_binary(path)
+        size = os.path.getsize(path)
         mask = widened(1)
         for start, end in binary.loaded if binary else ():
             mask |= widened(span(min(start, size), min(end, size)))

@@ -61,7 +61,8 @@ class PackLibrary:
     """The footprints in a state directory."""
 
     def __init__(self, state: str, contents: ContentStore) -> None:
-        self._folder, self._contents = f"{state}/views/footprints", contents
+        self._folder = f"{state}/views/footprints"
+        self._contents = contents
         self._cached_packs = CachedPacks(state, contents)
         # One for each usage in use, so that a hanging disk stops no other.
         self._locks: WeakValueDictionary[str, threading.Lock] = WeakValueDictionary()
@@ -203,7 +204,8 @@ def _affordable(
     footprint: Footprint, judge: Callable[[str], FileRow | None]
 ) -> dict[str, int]:
     """Return the masks to pack. Small files save the most round trips per byte."""
-    masks, room = {}, PAGES_BYTES_MAX // PAGE_BYTES
+    masks = {}
+    room = PAGES_BYTES_MAX // PAGE_BYTES
     sized = ((count(mask), path, mask) for path, (_, mask) in footprint.files.items())
     for pages, path, mask in sorted(sized):
         if pages <= room and judge(path):

@@ -73,11 +73,13 @@ class PackWriter:
 
         After an exception from `parts`, the file is simply not in the pack.
         """
-        pieces, body = [], bytearray()
+        pieces = []
+        body = bytearray()
         for number, mask, chunk in parts:
             pages = select(chunk, mask)
             summary = entries.short_hash(pages)
-            data, offset = self._compressed(pages, summary), self._size + len(body)
+            data = self._compressed(pages, summary)
+            offset = self._size + len(body)
             pieces.append(Piece(number, mask, offset, len(data), summary))
             body += data
         version = entries.version_key(path, row)

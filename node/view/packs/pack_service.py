@@ -55,7 +55,9 @@ class PackService:
     """One node's packs."""
 
     def __init__(self, loop: Loop, library: PackLibrary, queries: JobQueries) -> None:
-        self._loop, self._library, self._queries = loop, library, queries
+        self._loop = loop
+        self._library = library
+        self._queries = queries
         self._plans: dict[tuple[str, FileSource, str], LoopFuture[PackPlan]] = {}
         self._latest: tuple[object, float, LoopFuture[PackPlan]] | None = None
         self._recipients: dict[str, str] = {}  # the latest of each pack
@@ -66,7 +68,8 @@ class PackService:
 
     def forget(self) -> None:
         """Free what only a job that is starting needs."""
-        self._plans, self._latest = {}, None
+        self._plans = {}
+        self._latest = None
         self._recipients.clear()
 
     async def answer(self, source: FileSource, request: Head, node: str) -> bytes:
@@ -140,14 +143,16 @@ class PackService:
 
     def _plan_series(self, usage: Usage, source: FileSource) -> LoopFuture[PackPlan]:
         """Workers that join a series together share one plan."""
-        key, sampler = (usage.key, source.scope.consent), self._samplers.get(usage.key)
+        key = (usage.key, source.scope.consent)
+        sampler = self._samplers.get(usage.key)
 
         def plan() -> PackPlan:
             if sampler is not None:
                 self._library.learn(usage.key, sampler.footprint())
             return self._library.plan(usage, source)
 
-        now, latest = self._loop.clock(), self._latest
+        now = self._loop.clock()
+        latest = self._latest
         if latest is None or latest[0] != key or now > latest[1]:
             latest = self._latest = key, now + JOINING_S, self._loop.in_thread(plan)
         return latest[2]
@@ -158,8 +163,11 @@ class PackService:
             await self._watch(run)
 
     async def _watch(self, run: HomeRun) -> None:
-        loop, key, sampler = self._loop, run.usage.key, None
-        began, samples = loop.clock() - LOOK_S, self._samples.get(key, 0)
+        loop = self._loop
+        key = run.usage.key
+        sampler = None
+        began = loop.clock() - LOOK_S
+        samples = self._samples.get(key, 0)
         self._samples = dict([*self._samples.items(), (key, samples + 1)][-USAGES_MAX:])
         most = SAMPLED_RUNS if run.record.label else SAMPLED_CALLS
         if samples >= most and not self._backlog(run):
@@ -172,7 +180,8 @@ class PackService:
         is_wanted = self._queries.has_strangers(run.record)
         is_over = False
         while not is_over and (sampler or self._backlog(run)):
-            age_s, session = loop.clock() - began, run.session()
+            age_s = loop.clock() - began
+            session = run.session()
             is_over = not session or age_s > LOOKING_S
             if sampler and session:
                 await loop.in_thread(sampler.look, session)

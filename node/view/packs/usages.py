@@ -19,7 +19,8 @@ class Usage(NamedTuple):
 
 def usage_of(record: Record) -> Usage | None:
     """Return a task's usage. Nested tasks and those of format 4 have none."""
-    submitter, variables = record.needs.submitter, record.needs.file(VARIABLES_NAME)
+    submitter = record.needs.submitter
+    variables = record.needs.file(VARIABLES_NAME)
     if submitter is None or submitter.is_nested or not submitter.usage:
         return None
     required = map(split_requirement, submitter.required)

@@ -28,7 +28,9 @@ class HeldCall:
     """A call that waits for its verdict. Methods take the positions of arguments."""
 
     def __init__(self, files: PathRules, pid: int, words: Sequence[int]) -> None:
-        self.files, self.pid, self.words = files, pid, words
+        self.files = files
+        self.pid = pid
+        self.words = words
 
     def judge(self, name: str) -> None:
         """Raise Breach unless it is harmless. OSError means that this is not known."""

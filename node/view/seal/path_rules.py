@@ -73,8 +73,11 @@ class PathRules:
 
     def __init__(self, plan: SealPlan, temporary: str, caches: Sequence[str]) -> None:
         own = [plan.directory, temporary, *caches]
-        self._plan, self._temporary, self._named = plan, temporary, set(plan.named)
-        self._own, self._remote = _prefixes(own), _prefixes(plan.remote)
+        self._plan = plan
+        self._temporary = temporary
+        self._named = set(plan.named)
+        self._own = _prefixes(own)
+        self._remote = _prefixes(plan.remote)
         self._programs = _prefixes(plan.programs)
         ends = *own, plan.home, SHARED_MEMORY, *SCRATCH
         self._on_the_way = {"/"}.union(*map(descent, ends))
@@ -84,7 +87,9 @@ class PathRules:
 
     def resolve(self, pid: int, path: str, follows: bool = True) -> Target:
         """Follow an absolute path as a process would, for which /proc/self differs."""
-        names, real, hops = path.rstrip("/").split("/")[::-1], "", 0
+        names = path.rstrip("/").split("/")[::-1]
+        real = ""
+        hops = 0
         while names:
             name = names.pop()
             if name in ("", ".", ".."):
@@ -101,7 +106,8 @@ class PathRules:
                     return Target(step, status)
                 real = step
                 continue
-            text, hops = self._read_link(pid, Target(step, status)), hops + 1
+            text = self._read_link(pid, Target(step, status))
+            hops = hops + 1
             if not text or hops > LINK_HOPS_MAX:
                 if names or text:
                     raise Breach(f"it uses {path}")
@@ -111,7 +117,8 @@ class PathRules:
         return Target(real or "/", os.lstat(real or "/"))
 
     def _read_link(self, pid: int, link: Target) -> str:
-        text, process = os.readlink(link.path), _OF_PROCESS.match(link.path)
+        text = os.readlink(link.path)
+        process = _OF_PROCESS.match(link.path)
         if process is None:
             self.look(link)
             return text

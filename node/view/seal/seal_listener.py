@@ -61,7 +61,8 @@ class Seal(Renamer):
     """
 
     def __init__(self, plan: str, reply: Callable[[list[str]], None]) -> None:
-        self._plan, self._reply = SealPlan._make(json.loads(plan)), reply
+        self._plan = SealPlan._make(json.loads(plan))
+        self._reply = reply
         self._filter = CallFilter()
         self._has_begun = threading.Event()
         self._next_number: int | None = None
@@ -102,7 +103,8 @@ class Seal(Renamer):
             if any(is_within(each, path) for each in used):
                 continue
             with suppress(OSError):  # A write to it is then a breach.
-                upper, work = f"{self._top}/upper{name}", f"{self._top}/work{name}"
+                upper = f"{self._top}/upper{name}"
+                work = f"{self._top}/work{name}"
                 os.mkdir(upper)
                 os.mkdir(work)
                 overlay(path, upper, work, path)
@@ -116,7 +118,8 @@ class Seal(Renamer):
                 if f"{self._temporary}/{name}" not in self._files.private:
                     self._drop("breach", f"it leaves {name} in TMPDIR")
         self._is_over.set()
-        listener, self._fd = self._fd, -1
+        listener = self._fd
+        self._fd = -1
         if listener >= 0:  # The view's own thread must not be held while it ends.
             os.close(listener)
         for path in (*self._files.private, self._top):

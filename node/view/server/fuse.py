@@ -92,7 +92,8 @@ def reply(unique: int, result: bytes | int) -> bytes:
 
 def greeting(request: KernelRequest, ahead_bytes: int) -> bytes:
     """Return the body of the answer to INIT."""
-    version, flags = (MAJOR, min(request.first, MINOR)), request.second & WANTED_FLAGS
+    version = (MAJOR, min(request.first, MINOR))
+    flags = request.second & WANTED_FLAGS
     return struct.pack(
         "=4I2H2I36x", *version, ahead_bytes, flags, 64, 48, PAGE_BYTES, 1
     )

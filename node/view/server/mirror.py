@@ -77,7 +77,8 @@ class MirrorSource:
     def __init__(
         self, ask: Callable[[Head, OnAnswer], None], scope: Scope, is_local: bool
     ) -> None:
-        self.ask, self.scope = ask, scope
+        self.ask = ask
+        self.scope = scope
         self.is_local = is_local  # The caller's files can be read directly.
         self.since_ns = 0  # see Requester
         self.has_label = True  # Otherwise nothing can resume it, so no read is noted.
@@ -96,7 +97,8 @@ class Mirror:
         points: Collection[str],
         folders: Mapping[str, Folder],
     ) -> None:
-        self.supply, self.folders = supply, dict(folders)
+        self.supply = supply
+        self.folders = dict(folders)
         self.seen: dict[str, FileRow | None] = {}  # what the kernel has looked up
         self.listed: dict[str, list[tuple[str, FileRow]]] = {}  # ... and listed
         self.read_files: dict[str, FileRow] = {}
@@ -106,7 +108,8 @@ class Mirror:
         # By huge or withheld folder: how many more names are looked up one by one.
         self._lookups_left: dict[str, int] = {}
         self._examining: dict[str, int] = {}  # by folder: the size of the next batch
-        self._cache, self.points = cache, points
+        self._cache = cache
+        self.points = points
         # An earlier job's listings. Their names are confirmed, but not their rows.
         self._inherited: set[str] = set()
         self._invented: set[str] = set()  # the points that the caller does not have
@@ -161,7 +164,8 @@ class Mirror:
         return row
 
     def _pin(self, path: str, row: FileRow) -> None:
-        scope, cost = self.supply.scope, row.size + FILE_BYTES
+        scope = self.supply.scope
+        cost = row.size + FILE_BYTES
         if scope.is_system(path) and not (scope.is_data(path) or places.is_nodes(path)):
             if row.mode & stat.S_IROTH and 2 * cost <= self._pinning_room:
                 with suppress(Denied):  # That counts only if a task reads it.
@@ -251,7 +255,8 @@ class Mirror:
         if path in self.folders or path in self._invented:
             return self.folders.get(path, {})
         if path in self._denied:
-            denial, trace = self._denied[path], self.supply.trace
+            denial = self._denied[path]
+            trace = self.supply.trace
             folder = trace.listing(path) if trace and denial.why == AWAY else None
             if folder is None and self._may_stand_in(denial):
                 folder = local_programs.listing(path, self.seen.get(path))
@@ -290,7 +295,8 @@ class Mirror:
 
     def _list_below(self, path: str, levels: int) -> None:
         parent, name = os.path.split(path)
-        own, rows = self.folders.get(parent, {}).get(name), self.folders.get(path, {})
+        own = self.folders.get(parent, {}).get(name)
+        rows = self.folders.get(path, {})
         if own is None or path.count("/") < PACKAGE_DEPTH - 1 or len(rows) > NAMES_MAX:
             return
         # Another file system may hang, and would hold up the requests beside it.
@@ -323,7 +329,8 @@ class Mirror:
 
     def hand_over(self, supply: MirrorSource) -> Head:
         """Change to another job; return the request of confirming.py."""
-        known_ns, self.supply = self.supply.since_ns, supply
+        known_ns = self.supply.since_ns
+        self.supply = supply
         folders = {*self.folders, *map(_parent, self.seen)}
         system = set(filter(supply.scope.is_system, folders))
         kept = () if supply.has_label else system  # A trace must have current rows.
@@ -458,7 +465,8 @@ class Mirror:
         self, path: str, row: FileRow, number: int, page: int
     ) -> dict[int, bytes]:
         """Expand pages of a chunk, among them a certain one."""
-        name, packs = f"{entries.version_key(path, row)}.{number}", self.supply.packs
+        name = f"{entries.version_key(path, row)}.{number}"
+        packs = self.supply.packs
         is_packed = packs.mask_of(name) >> page & 1
         pages = self._from_packs(name, path, row, number) if is_packed else {}
         if page not in pages:
@@ -478,7 +486,8 @@ class Mirror:
     def report_reads(self) -> None:
         """Tell the caller which files were read from the cache, for --resume."""
         self._opened.clear()
-        rows, self._unreported = list(self._unreported.items()), {}
+        rows = list(self._unreported.items())
+        self._unreported = {}
         if not self.supply.has_label:
             return
         for start in range(0, len(rows), REPORTED_MAX):
@@ -562,7 +571,8 @@ class Mirror:
         """Ask for all modules of a folder, once its misses have cost as much."""
         parent, extension = kind = os.path.dirname(path), os.path.splitext(path)[1]
         self._misses[kind] += 1
-        room, wanted = SIBLING_BYTES * self._misses[kind], {}
+        room = SIBLING_BYTES * self._misses[kind]
+        wanted = {}
         for name, row in self.folders.get(parent, {}).items():
             if row.is_file and row.chunks == 1 and name.endswith(extension):
                 if f"{parent}/{name}" not in self.read_files:
@@ -601,7 +611,8 @@ class Mirror:
 
     def lacking(self, path: str, row: FileRow, numbers: Iterable[int]) -> list[int]:
         """Return those of a file's chunks that are neither here nor on their way."""
-        key, trace = entries.version_key(path, row), self.supply.trace
+        key = entries.version_key(path, row)
+        trace = self.supply.trace
         names = ((n, f"{key}.{n}") for n in numbers if n < row.chunks)
         return [
             number
@@ -619,7 +630,8 @@ class Mirror:
     def _ask_for(
         self, path: str, row: FileRow, numbers: Sequence[int], is_guess: bool = False
     ) -> None:
-        key, own = entries.version_key(path, row), dict.fromkeys(numbers, "")
+        key = entries.version_key(path, row)
+        own = dict.fromkeys(numbers, "")
         if local_programs.may_have(path, row.size):
             own = {n: entries.short_hash(chunk_cache.own_chunk(path, n)) for n in own}
         names = [f"{key}.{number}" for number in numbers] or [key]

@@ -58,7 +58,8 @@ class MountPlanner:
     """Makes plans for one server. `stage` is an empty directory in memory."""
 
     def __init__(self, own: NodeFolders, stage: str) -> None:
-        self._own, self._stage = own, stage
+        self._own = own
+        self._stage = stage
         self._locks: dict[str, int] = {}  # our mount points, held against removal
         self._links: set[str] = set()
         self._likenesses = 0
@@ -96,7 +97,8 @@ class MountPlanner:
     def full_view(self, scope: Scope) -> MountPlan:
         """Return the plan for the caller's whole machine."""
         steps, inner = self._inside(scope)
-        sources, top = mount_sources(), scope.directory
+        sources = mount_sources()
+        top = scope.directory
         shared = [
             path for path, each in scope.mounts.items() if sources.get(path) == each
         ]
@@ -140,7 +142,8 @@ class MountPlanner:
 
     def _inside(self, scope: Scope) -> tuple[list[Step], frozenset[str]]:
         """Keep the state directory visible, if the caller's would cover it."""
-        state, top = self._own.state, scope.directory
+        state = self._own.state
+        top = scope.directory
         if not is_within(state, top) or state == top:
             return [], frozenset()
         step = ["bind if there", state, "directory" + state[len(top) :]]
@@ -213,7 +216,8 @@ def _filling(folder: str, likeness: str) -> Iterator[Step]:
     """Yield the steps that put a folder's entries into its likeness."""
     yield ["alias", likeness, likeness]
     for name in os.listdir(likeness):
-        own, point = child_of(folder, name), f"{likeness}/{name}"
+        own = child_of(folder, name)
+        point = f"{likeness}/{name}"
         is_added = os.path.isdir(point) and os.listdir(point)
         if not (_is_link(own) or is_added):
             yield ["bind if there", own, point]
@@ -306,7 +310,8 @@ def _grafts(
 ) -> tuple[list[str], list[str]]:
     """Return the caller's directories and files that go into the node's folders."""
     found: dict[str, bool] = {}  # whether each is a directory
-    programs, directories = {scope.home, *scope.prefixes}, set(scope.named_folders)
+    programs = {scope.home, *scope.prefixes}
+    directories = set(scope.named_folders)
     directories.update(path for path, place in scope.spelled.items() if place == "/")
     files = {*scope.named, *(path for path, place in scope.spelled.items() if place)}
     for path in (scope.directory, *programs, *directories, *sorted(files)):

@@ -105,7 +105,8 @@ class MountedTrees:
         ahead_bytes: int,
         on_denied: Callable[[Mirror, Denied, int], bool],
     ) -> None:
-        self._point, self._on_denied = point, on_denied
+        self._point = point
+        self._on_denied = on_denied
         self._ahead_bytes = ahead_bytes
         self._owner = os.geteuid(), os.getegid()
         self._tops: dict[str, int] = {}  # by name

@@ -69,10 +69,8 @@ class Coverage:
         for path, row in islice(mirror.read_files.items(), read, None):
             if path in mirror.inputs:  # These are copied by plan.
                 continue
-            key, is_data = (
-                entries.version_key(path, row),
-                not self._scope.is_program(path),
-            )
+            key = entries.version_key(path, row)
+            is_data = not self._scope.is_program(path)
             self.has_read_data |= is_data
             held = (trace and trace.has(f"{key}.{n}") for n in range(row.chunks))
             if not (all(held) if is_data else any(held)):
@@ -94,7 +92,8 @@ class Tracing:
     """A trace in the making. Call `fetch_more` until it returns False, then `write`."""
 
     def __init__(self, mirrors: Sequence[Mirror], supply: MirrorSource) -> None:
-        self._mirrors, self._supply = mirrors, supply
+        self._mirrors = mirrors
+        self._supply = supply
         self._absences = [mirror.absences for mirror in mirrors]
         self._files: list[TracedFile] = []
         self._planned: set[tuple[str, int]] = set()  # paths and numbers of chunks
@@ -111,7 +110,8 @@ class Tracing:
             raise OSError("the caller does not answer")
         if not self._steps:  # Tasks may have read more meanwhile.
             self._plan()
-        has_more, asked = bool(self._steps), 0
+        has_more = bool(self._steps)
+        asked = 0
         while self._steps and asked < STEP_CHUNKS:
             (mirror, path, row), numbers = self._steps.pop()
             asked += len(mirror.lacking(path, row, numbers))

@@ -79,7 +79,9 @@ class ViewJob:
     def __init__(
         self, index: DirectoryIndex, plan: MountPlan, supply: MirrorSource
     ) -> None:
-        self.index, self.plan, self.supply = index, plan, supply
+        self.index = index
+        self.plan = plan
+        self.supply = supply
         self.mirrors: list[Mirror] = []
         self.stand_ins: Mirror | None = None  # see privileged.py
         self.directory = ""  # where it is mounted
@@ -112,10 +114,13 @@ class ViewJob:
 
     def mostly_read(self, paths: Iterable[object]) -> dict[str, str]:
         """Return those of some inputs that are worth a copy, with their versions."""
-        mirror, top, found = self.mirrors[0], self.index.scope.directory, {}
+        mirror = self.mirrors[0]
+        top = self.index.scope.directory
+        found = {}
         for path in map(string, paths):
             full = places.child_of(top, path)
-            row, before = mirror.read_files.get(full), self._served.get(path, 0)
+            row = mirror.read_files.get(full)
+            before = self._served.get(path, 0)
             if row is None or before is None:
                 continue
             size = self._served[path] = mirror.served_bytes(full)
@@ -157,9 +162,11 @@ class ViewServer:
     """Serves the kernel and the node."""
 
     def __init__(self, node: socket.socket, own: NodeFolders) -> None:
-        self._node, self._received = node, bytearray()
+        self._node = node
+        self._received = bytearray()
         self._buffer = memoryview(bytearray(RECEIVE_BYTES))
-        self._cache, stage = ChunkCache(own.state), f"{own.state}/views/stage"
+        self._cache = ChunkCache(own.state)
+        stage = f"{own.state}/views/stage"
         namespaces.call("mount", "leoronic", stage, "tmpfs", 0, "mode=755")
         # See undoing.py.
         self._denials = open(f"{stage}/denials", "ab", 0)
@@ -167,7 +174,8 @@ class ViewServer:
         self._data = MountedTrees(f"{stage}/trees", CHUNK_BYTES, self._on_denied)
         window = WINDOW_PAGES * PAGE_BYTES
         self._programs = MountedTrees(f"{stage}/programs", window, self._on_denied)
-        self._mounts, self._packs = (self._data, self._programs), PackedPages()
+        self._mounts = (self._data, self._programs)
+        self._packs = PackedPages()
         self._jobs: dict[str, ViewJob] = {}  # the most recent last
         self._requests: dict[int, OnAnswer] = {}
         self._numbers = count()
@@ -356,12 +364,11 @@ class ViewServer:
                 {path: entries.parse_row(row) if row else None for path, row in changes}
             )
         )
-        scope, is_full, is_local = (
-            index.scope,
-            flag(head["is_full"]),
-            flag(head["is_local"]),
-        )
-        planner, top = self.planner, scope.directory
+        scope = index.scope
+        is_full = flag(head["is_full"])
+        is_local = flag(head["is_local"])
+        planner = self.planner
+        top = scope.directory
         if is_local and not os.path.isdir(top):  # A mount point would pass for it.
             raise OSError("the directory has been moved or removed")
         plan = (
@@ -432,11 +439,13 @@ class ViewServer:
         job.plan = job.plan._replace(steps=[*steps, *job.plan.steps])
 
     def _earlier_like(self, job: ViewJob) -> ViewJob | None:
-        scope, awaited = job.index.scope, self._programs.awaited()
+        scope = job.index.scope
+        awaited = self._programs.awaited()
         for each in reversed(list(self._jobs.values())):
             if each.machine is None or each.runs or each.is_stale or each.tracing:
                 continue
-            other, mirror = each.index.scope, each.machine.mirror
+            other = each.index.scope
+            mirror = each.machine.mirror
             if job.series and job.series == each.series:  # Each call names other files.
                 is_alike = _setting_of(scope) == _setting_of(other)
             else:
@@ -463,7 +472,8 @@ class ViewServer:
             if not machine.mirror.seen:
                 first = map(places.descent, _first_folders(job.index.scope))
                 machine.mirror.expect({"/"}.union(*first))
-        waiting, job.waiting = job.waiting or [], None
+        waiting = job.waiting or []
+        job.waiting = None
         for answer in waiting:
             answer()
 
@@ -526,7 +536,8 @@ def _try_listening() -> None:
 def main(arguments: list[str]) -> int:
     """Serve: VERSION STATE PROGRAM TEMPORARY UID GID TRIAL. With a TRIAL, only try."""
     version, state, program, temporary, uid, gid, trial = arguments
-    node, own = socket.socket(fileno=0), NodeFolders(state, program, temporary)
+    node = socket.socket(fileno=0)
+    own = NodeFolders(state, program, temporary)
     ids = int(uid), int(gid)
     os.chdir("/")
     os.umask(0o077)

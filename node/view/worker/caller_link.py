@@ -47,7 +47,9 @@ class CallerLink:
         at_home: Callable[[bytes], Awaitable[bytes]] | None,
     ) -> None:
         self.node = ""  # the caller's id, as the latest grant has it
-        self._loop, self._streams, self._at_home = loop, streams, at_home
+        self._loop = loop
+        self._streams = streams
+        self._at_home = at_home
         self._gathered: list[tuple[Head, LoopFuture[tuple[Head, bytes]]]] = []
         self._referred: dict[str, tuple[list[str], LoopFuture[list[bytes]]]] = {}
         self.is_here = at_home is not None
@@ -121,7 +123,8 @@ class CallerLink:
             )
             if "denied" in head:
                 return head, b""
-            sizes, body = [*sizes, *sequence(head["sizes"])], body + data
+            sizes = [*sizes, *sequence(head["sizes"])]
+            body = body + data
         return {"sizes": sizes}, body
 
     async def _from_peer(self, node: str, names: list[str]) -> list[bytes]:
@@ -159,7 +162,8 @@ class NestedLink:
         self, parent: CallerLink, first: CallerLink, index: DirectoryIndex
     ) -> None:
         assert index.outer is not None
-        self._parent, self._first = parent, first
+        self._parent = parent
+        self._first = first
         self._root = view_root(index.scope.directory)
         self._folders = as_task_sees(index.scope.directory), index.outer.directory
 

@@ -39,8 +39,11 @@ class KnownJob:
     def __init__(
         self, index: DirectoryIndex, since_ns: int, caller: CallerLink, home: CallerLink
     ) -> None:
-        self.key, self.index = os.urandom(8).hex(), index.as_mounted()
-        self.since_ns, self.caller, self.home = since_ns, caller, home
+        self.key = os.urandom(8).hex()
+        self.index = index.as_mounted()
+        self.since_ns = since_ns
+        self.caller = caller
+        self.home = home
         self.ask = caller.ask if home is caller else NestedLink(home, caller, index).ask
         self.missed_once: set[str] = set()  # by its tasks here
         self.missed_often: set[str] = set()

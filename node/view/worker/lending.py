@@ -92,7 +92,8 @@ def _lend_large_data(
 ) -> None:
     """Lend the inputs for which no room was reserved, even if they are unlisted."""
     for entry in [item.entry for item in layout.items.values() if item.entry.is_large]:
-        path, digest = entry.path, entry.digest
+        path = entry.path
+        digest = entry.digest
         is_divisible = digest in data.divisible
         if path in layout.earlier or root_of(path):
             continue

@@ -30,18 +30,19 @@ class PackFetch:
         self.folders: LoopFuture[Sequence[object]] = LoopFuture()  # to be listed
         self.is_exact = False  # known with `folders`: a view has seen the pages read
         self.done: LoopFuture[None] = LoopFuture()
-        self._loop, self._transfers = parts.loop, parts.transfers
-        self._contents, state = parts.site.contents, parts.config.home
-        self._cached_packs, self._cache = (
-            CachedPacks(state, self._contents),
-            ChunkCache(state),
-        )
+        self._loop = parts.loop
+        self._transfers = parts.transfers
+        self._contents = parts.site.contents
+        state = parts.config.home
+        self._cached_packs = CachedPacks(state, self._contents)
+        self._cache = ChunkCache(state)
 
     async def run(self, usage: object, caller: CallerLink, server: ViewProcess) -> None:
         """Get the packs that are worth it, and tell the server."""
         try:
             shelved = await self._loop.in_thread(self._cached_packs.packs)
-            recent, tables = shelved[:RECENT_MAX], {}
+            recent = shelved[:RECENT_MAX]
+            tables = {}
             with suppress(KeyError, OSError, ValueError):  # The view can do without.
                 tables = await self._ask(usage, caller, shelved)
                 await self._fetch(tables, recent, caller)
@@ -93,7 +94,8 @@ class PackFetch:
         self, tables: Mapping[Content, bytes], recent: Sequence[str]
     ) -> list[Content]:
         """In a thread: leave out the packs whose pages are mostly here."""
-        here, packs = PackedPages(), []
+        here = PackedPages()
+        packs = []
         for digest in recent:
             here.add_pack(self._contents.path(digest))
         for pack, table in tables.items():

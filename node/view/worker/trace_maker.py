@@ -31,9 +31,11 @@ class TraceMaker:
         self, parts: ViewParts, server: ViewProcess, key: object, directory: str
     ) -> None:
         self.is_busy = False
-        self._parts, self._server = parts, server
+        self._parts = parts
+        self._server = server
         self._job = {"job": key, "directory": directory}
-        self._contents, self._queries = parts.site.contents, parts.queries
+        self._contents = parts.site.contents
+        self._queries = parts.queries
         self._waiting: dict[str, UntracedRun] = {}  # by the type of the value
         self._latest: Content | None = None
         self._made = 0
@@ -53,11 +55,13 @@ class TraceMaker:
                 while self._waiting and self._queries.is_unfinished(record):
                     await self._step(record)
         finally:
-            self.is_busy, self._waiting = False, {}
+            self.is_busy = False
+            self._waiting = {}
             self._server.send({"do": "untrace", **self._job})
 
     async def _step(self, record: Record) -> None:
-        base, contents = self._queries.trace_of(record, self._latest), self._contents
+        base = self._queries.trace_of(record, self._latest)
+        contents = self._contents
         if base is not None and base.digest not in contents.held:
             await self._parts.transfers.find(base.digest, base.size, "", True)
             contents.release([base.digest])

@@ -156,7 +156,8 @@ class CallersView:
     def _on_denied(self, head: Head) -> None:
         """If the process that asked is gone, all runs are repeated, and none fails."""
         runs = [run for run in self.runs if run.belongs_to(head["job"])]
-        pids, path = sequence(head["pids"]), string(head["path"])
+        pids = sequence(head["pids"])
+        path = string(head["path"])
         askers = [run for run in runs if run.recorder.parent_pid in pids]
         if head["denied"] == FOREIGN:  # This machine does not suit their job.
             askers = askers or runs
@@ -179,7 +180,9 @@ class ViewKeeper:
     """Has the servers for this node's runs, and serves this node's own jobs."""
 
     def __init__(self, parts: ViewParts) -> None:
-        self._parts, self._loop, self.slots = parts, parts.loop, parts.slots
+        self._parts = parts
+        self._loop = parts.loop
+        self.slots = parts.slots
         self.state_directory = parts.config.home
         self.service = FileService(
             parts.loop, parts.site, self._find_index, parts.config.view, parts.queries
@@ -196,7 +199,8 @@ class ViewKeeper:
 
     async def assemble(self, entry: Entry, version: str) -> None:
         """Store a file of which the cache has every chunk, so that it travels once."""
-        cache, contents = ChunkCache(self._parts.config.home), self._parts.site.contents
+        cache = ChunkCache(self._parts.config.home)
+        contents = self._parts.site.contents
         numbers = range(-(-entry.size // CHUNK_BYTES))
 
         def store() -> None:
@@ -215,8 +219,10 @@ class ViewKeeper:
 
     async def job_of(self, record: Record, run_key: str) -> KnownJob:
         """Return a task's job. Raises OSError or ValueError."""
-        parts, needs = self._parts, record.needs
-        file, submitter = needs.file(DIRECTORY_NAME), needs.submitter
+        parts = self._parts
+        needs = record.needs
+        file = needs.file(DIRECTORY_NAME)
+        submitter = needs.submitter
         assert file is not None and submitter is not None
         # A task that waits for others may well need what those have written.
         since_ns = 0 if needs.queue_conditions else submitter.listed_us * 1000
@@ -257,7 +263,8 @@ class ViewKeeper:
             at_home = partial(self.service.answer, node=HOME) if is_home else None
             return CallerLink(self._loop, self._parts.streams, claim, at_home)
 
-        submitter, outer = record.needs.submitter, index.outer
+        submitter = record.needs.submitter
+        outer = index.outer
         assert submitter is not None
         if outer is None:
             caller = link_to(submitter.node, claim)
@@ -282,7 +289,8 @@ class ViewKeeper:
 
     async def attach(self, run: BatchInView, job: KnownJob, way: Way) -> ViewProcess:
         """Return the server for a job, and pass its denials on. Raises OSError."""
-        scope, ids = job.index.scope, (os.geteuid(), os.getegid())
+        scope = job.index.scope
+        ids = (os.geteuid(), os.getegid())
         obstacle = await self._parts.servers.obstacle
         if obstacle and not (obstacle == abilities.NO_LISTENER and way is Way.LOCAL):
             raise OSError(f"it cannot mount a view: {obstacle}")
@@ -327,7 +335,8 @@ class ViewKeeper:
 
     def prime(self, run: BatchInView, job: KnownJob, usage: Usage) -> PackFetch | None:
         """Start getting an attached run's packs, unless its job has them."""
-        view, parts = self._view_of[run], self._parts
+        view = self._view_of[run]
+        parts = self._parts
         if view.jobs[job.key].has_packs:
             return None
         if usage.key not in view.pack_fetches:
@@ -352,7 +361,8 @@ class ViewKeeper:
         await self._loop.sleep(WATCH_S)
         while run in self._view_of and not session():  # A busy machine starts it late.
             await self._loop.sleep(WATCH_S)
-        index, usage = record.needs.file(DIRECTORY_NAME), usage_of(record)
+        index = record.needs.file(DIRECTORY_NAME)
+        usage = usage_of(record)
         if index and usage and (session() or self._parts.queries.backlog(record)):
             from node.view.packs.pack_service import HomeRun
 
@@ -364,7 +374,8 @@ class ViewKeeper:
         self, run: BatchInView, key: object, shown: str, success: UntracedRun
     ) -> None:
         """Start a trace for an attached run, if its job is worth one."""
-        view, record = self._view_of[run], success.record
+        view = self._view_of[run]
+        record = success.record
         is_granted = "safety" in record.runs[success.run].detail
         if not (is_granted or self._parts.queries.needs_safety(record)):
             return

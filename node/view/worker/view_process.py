@@ -33,11 +33,16 @@ class ViewProcess:
     ) -> None:
         """Start the process; raise OSError if that is impossible."""
         self.ready: LoopFuture[str] = LoopFuture()  # why it cannot mount, or ''
-        self.is_open, self.has_exited = True, False
-        self._loop, self._on_message = loop, on_message
-        self._received, self._unsent = bytearray(), bytearray()
+        self.is_open = True
+        self.has_exited = False
+        self._loop = loop
+        self._on_message = on_message
+        self._received = bytearray()
+        self._unsent = bytearray()
         self._answers: dict[object, LoopFuture[Head]] = {}
-        self._ids, self._missed, self._cpu_s = count(), 0, 0.0
+        self._ids = count()
+        self._missed = 0
+        self._cpu_s = 0.0
         self._socket, theirs = socket.socketpair()
         self._errors, errors = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
         argv = [*node.command("node.view.server.view_server"), VERSION, *arguments]
@@ -109,7 +114,8 @@ class ViewProcess:
         self._missed += 1
         process = None if self.ready.is_done else processes.read_process(self.pid)
         if process is not None and process.cpu_s > self._cpu_s:  # It is still starting.
-            self._missed, self._cpu_s = 0, process.cpu_s
+            self._missed = 0
+            self._cpu_s = process.cpu_s
         if self._missed > PINGS_MISSED_MAX:
             processes.send_signal(self.pid, signal.SIGKILL)
             self.close()

@@ -22,7 +22,8 @@ class ViewServers:
     ) -> None:
         self.obstacle: LoopFuture[str] = LoopFuture()  # as the trial found it, or ''
         self.on_failed = on_failed
-        self._loop, self._config = loop, config
+        self._loop = loop
+        self._config = config
         self._started: list[ViewProcess] = []
         # The trial needs the working directory's file system. Users and their tasks
         # read that directory, so the state directory is the better place.

@@ -88,7 +88,8 @@ class WriteUndoer:
         self, prefix: str, fd: int, is_old: bool, new: list[tuple[str, os.stat_result]]
     ) -> None:
         for name in os.listdir(fd):
-            path, now = prefix + name, os.lstat(name, dir_fd=fd)
+            path = prefix + name
+            now = os.lstat(name, dir_fd=fd)
             before = self._beneath(path) if is_old else None
             if before is None:
                 new.append((path, now))
@@ -153,7 +154,8 @@ class WriteUndoer:
 
 def _look(folder: int) -> tuple[int, int, list[str]]:
     """Return a directory's mode, its group and the attributes that a task has set."""
-    status, names = os.fstat(folder), os.listxattr(folder)
+    status = os.fstat(folder)
+    names = os.listxattr(folder)
     return (
         status.st_mode,
         status.st_gid,

@@ -87,8 +87,11 @@ class DirectoryLayer:
         is_live: bool = False,
     ) -> None:
         self.beneath: dict[str, PlacedEntry] = {}
-        self._upper, self._lowers, self._placed = upper, lowers, placed
-        self._given, self._is_live = given, is_live
+        self._upper = upper
+        self._lowers = lowers
+        self._placed = placed
+        self._given = given
+        self._is_live = is_live
         with in_turn(len(placed)):
             self._visit("", hides_lower=False, has_lower=True)
         self._trace_inodes()
@@ -114,10 +117,12 @@ class DirectoryLayer:
 
     def _trace_stand_in(self, path: str, inode: InodeFate) -> None:
         """Decide whether a write has gone through a link. A doubt means a backup."""
-        placed, now = self.beneath[path], status_of(f"{self._upper}/{path}")
+        placed = self.beneath[path]
+        now = status_of(f"{self._upper}/{path}")
         if now is None or not stat.S_ISREG(now.st_mode) or inode is InodeFate.NEW:
             return
-        entry, look = placed.entry, placed.signature._replace(inode=now.st_ino)
+        entry = placed.entry
+        look = placed.signature._replace(inode=now.st_ino)
         if inode is InodeFate.UNKNOWN and entry.reach is Reach.NAMED:
             entry = entry._replace(reach=Reach.POSSIBLE)
         self.beneath[path] = placed._replace(entry=entry, signature=look)
@@ -222,8 +227,11 @@ class OutsideLayer:
         self.dropped: list[str] = []  # writes that the user must hear about
         self.changed = ""  # a path that it changed, removed or installed
         self.kept: set[str] = set()
-        self._upper, self._lower, self._is_live = upper, lower, is_live
-        self._rules, self._inherited = OutsideWrites(scope), inherited
+        self._upper = upper
+        self._lower = lower
+        self._is_live = is_live
+        self._rules = OutsideWrites(scope)
+        self._inherited = inherited
         self.has_new_files = self._visit("", has_lower=True)
 
     def _visit(self, path: str, has_lower: bool) -> bool:
@@ -266,7 +274,8 @@ class OutsideLayer:
         return len({digest_of_all(pieces_of(copy)) for copy in copies}) == 1
 
     def _on_change(self, path: str) -> None:
-        scope, is_dropped = self._rules.scope, self._rules.is_dropped(path)
+        scope = self._rules.scope
+        is_dropped = self._rules.is_dropped(path)
         if is_dropped and (scope.is_cache(path) or _leads_to_node(self._upper + path)):
             return
         if is_dropped and not is_installation(path, scope.home):

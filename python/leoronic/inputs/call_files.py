@@ -120,7 +120,8 @@ class WorkspaceFiles:
         self, files: dict[str, FileAtSubmit], directories: set[str], sent: set[str]
     ) -> None:
         self.home = os.getcwd()  # where the files that calls write belong
-        self.files, self.directories = files, directories
+        self.files = files
+        self.directories = directories
         self.sent = sent  # the entries that the user asked for with `send`
         self.digests = dict.fromkeys(directories, "directory")
         self.digests.update((place, file.digest) for place, file in files.items())
@@ -209,7 +210,9 @@ class LikelyFiles:
     def __init__(
         self, view: WorkspaceFiles, uses_files: bool, lists_files: bool
     ) -> None:
-        self.view, self.uses_files, self.lists_files = view, uses_files, lists_files
+        self.view = view
+        self.uses_files = uses_files
+        self.lists_files = lists_files
         self.named: list[str] = []  # the paths in the workspace that they name
         self.outside: list[str] = []  # the paths beyond the directory that they name
         self.roots: list[str] = []  # the directories of the script and its modules
@@ -271,7 +274,8 @@ class FileReader:
         sent = [entry for path in inside for entry in walk(path)]
         others = [entry for text in named.values() for entry in named_entries(text)]
         privacy = self._privacy(send, named.values()) if uses_files or send else None
-        asked_for, is_fresh = [*sent, *others], False
+        asked_for = [*sent, *others]
+        is_fresh = False
         if uses_files:
             for index, root in enumerate(roots):
                 if index == 0 or "__file__" in names or is_under_any(strings, root):
@@ -310,7 +314,8 @@ class FileReader:
     ) -> PrivacyFilter | None:
         if not self._withholds:
             return None
-        here, home = os.getcwd(), os.path.expanduser("~")
+        here = os.getcwd()
+        home = os.path.expanduser("~")
         if here not in self._credentials:
             self._credentials = {here: credentials_around(here, home)}
         consent = Consent(ignores_modes=is_private_umask(own_umask()))
@@ -343,7 +348,8 @@ class FileReader:
     def _read_view(self, sent: list[str], others: list[str]) -> WorkspaceFiles:
         files: dict[str, FileAtSubmit] = {}
         directories: set[str] = set()
-        required, room = set(sent), HELD_BYTES
+        required = set(sent)
+        room = HELD_BYTES
         here = os.getcwd() + "/"
         places = {
             path: path[len(here) :] if path.startswith(here) else place_of(path)
@@ -367,7 +373,8 @@ class FileReader:
         return WorkspaceFiles(files, directories, {places[path] for path in sent})
 
     def _content(self, path: str, status: os.stat_result, room: int) -> FileAtSubmit:
-        signature, known = _signature(status), self._contents.get(path)
+        signature = _signature(status)
+        known = self._contents.get(path)
         mode = stat.S_IMODE(status.st_mode) | stat.S_IRUSR
         log = _log_of(path)
         if log is not None:  # Only the node can copy it together with its log.
@@ -388,7 +395,8 @@ class FileReader:
 
 def _withheld(paths: Sequence[str], privacy: PrivacyFilter) -> set[str]:
     """Return the files among some absolute paths that may not leave."""
-    links, withheld = set(filter(os.path.islink, paths)), set()
+    links = set(filter(os.path.islink, paths))
+    withheld = set()
     privacy.credentials.note_links(links)
     resolve = lru_cache(maxsize=None)(os.path.realpath)
     for path in paths:
@@ -427,7 +435,9 @@ def _manners(words: set[str], outside: Iterable[str]) -> Manners:
 
 def _may_name_directory(words: set[str]) -> bool:
     """Return whether code may reach this directory by its absolute path."""
-    here, home, text = os.getcwd(), os.path.expanduser("~"), "\0".join(words)
+    here = os.getcwd()
+    home = os.path.expanduser("~")
+    text = "\0".join(words)
     if here in text or is_under(home, [here]):
         return True
     starts_at_home = (

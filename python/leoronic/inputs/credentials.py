@@ -79,7 +79,8 @@ class Credentials:
     """Those of one machine. A call's directory and the homes are searched for links."""
 
     def __init__(self, directory: str, homes: Iterable[str]) -> None:
-        self.directory, self.homes = directory, set(homes)
+        self.directory = directory
+        self.homes = set(homes)
         self._folders = {directory, *self.homes}
         self._targets: set[str] = set()  # where links with such names lead
         self._inodes: set[tuple[int, int]] = set()  # for hard links; with the device
@@ -119,7 +120,8 @@ class Credentials:
 
     def _search(self, credential: str) -> Iterator[tuple[int, int]]:
         """Learn where it and the links in it lead, and yield its inodes."""
-        pending, looks = deque(filter(self.note, [credential])), 0
+        pending = deque(filter(self.note, [credential]))
+        looks = 0
         while pending and looks < LOOKS_MAX:
             with suppress(OSError):  # It is a file, or has gone.
                 path = pending.popleft()

@@ -73,13 +73,15 @@ def wide_encoding(data: bytes) -> str:
     if b"\0" not in sample:
         return ""
     # Without a mark, the right variant is the one that yields the most ASCII.
-    best, best_share = "", 0.5
+    best = ""
+    best_share = 0.5
     for encoding in UNMARKED_ENCODINGS:
         text = sample.decode(encoding, "replace")
         share = len(re.findall("[\t\n\r -~]", text)) / len(text)
         is_whole = len(data) % len(" ".encode(encoding)) == 0
         if is_whole and "\0" not in text and share > best_share:
-            best, best_share = encoding, share
+            best = encoding
+            best_share = share
     return best
 
 

@@ -117,7 +117,8 @@ def named_entries(text: str) -> list[str]:
         return [os.path.dirname(path)]
     if path == os.getcwd() or os.path.isfile(path):
         return [path]  # Of the script's directory, only the small files go.
-    entries, size = [], 0
+    entries = []
+    size = 0
     for entry in walk(path, skips_caches=True):
         entries.append(entry)
         size += os.path.getsize(entry) if os.path.isfile(entry) else 0
@@ -152,7 +153,8 @@ def small_files_in(top: str, privacy: PrivacyFilter | None = None) -> list[str]:
         tree = Tree(top, is_protected=lambda path: False)
     except OSError:  # It has been removed.
         return []
-    choice, prefix = FileChoice(), os.path.join(top, "")
+    choice = FileChoice()
+    prefix = os.path.join(top, "")
     add_small_files(tree, choice, (), privacy)
     for path, reason, _ in choice.omitted:
         if reason is Reason.UNEXAMINED:

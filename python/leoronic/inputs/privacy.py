@@ -59,8 +59,10 @@ class PrivacyFilter:
     """The filter for one call."""
 
     def __init__(self, credentials: Credentials, consent: Consent) -> None:
-        self.credentials, self.ignores_modes = credentials, consent.ignores_modes
-        self._named, self._opened = set(consent.named), set(consent.opened)
+        self.credentials = credentials
+        self.ignores_modes = consent.ignores_modes
+        self._named = set(consent.named)
+        self._opened = set(consent.opened)
         self._tops = {credentials.directory.rstrip("/")}
         homes = map(real_path, credentials.homes)
         self._exempt = {home + name for home in homes for name in OPEN_BY_CUSTOM}
@@ -83,10 +85,12 @@ class PrivacyFilter:
         links, and `status` that of `real`.
         """
         if self.credentials.include(path, real, status):
-            reason, is_allowed = Reason.CREDENTIAL, False
+            reason = Reason.CREDENTIAL
+            is_allowed = False
         elif is_private(status.st_mode) or self._is_enclosed(path, real, status):
             is_opened = any(is_at_or_below(p, self._opened) for p in (path, real))
-            reason, is_allowed = Reason.PRIVATE, self.ignores_modes or is_opened
+            reason = Reason.PRIVATE
+            is_allowed = self.ignores_modes or is_opened
         else:
             return None
         is_allowed = is_allowed or is_at_or_below(real, self._named)

@@ -56,7 +56,9 @@ class RemoteMounts:
 
         Links are followed up to that point. Without one, both are ''.
         """
-        names, real, hops = path.split("/")[::-1], "", 0
+        names = path.split("/")[::-1]
+        real = ""
+        hops = 0
         while names and self.points and hops <= LINK_HOPS_MAX:
             step = os.path.normpath(f"{real}/{names.pop()}").rstrip("/")
             if step in self.points:
@@ -67,7 +69,8 @@ class RemoteMounts:
                 real = step
             else:
                 names += target.split("/")[::-1]
-                real, hops = "" if target.startswith("/") else real, hops + 1
+                real = "" if target.startswith("/") else real
+                hops = hops + 1
         return "", ""
 
     def hangs(self, path: str) -> bool:

@@ -164,8 +164,10 @@ class _Budget:
     """What is left of the limits for small files."""
 
     def __init__(self) -> None:
-        self._bytes, self._files = SMALL_BYTES_MAX, SMALL_FILES_MAX
-        self._looks, self._suitable = SMALL_LOOKS_MAX, 0
+        self._bytes = SMALL_BYTES_MAX
+        self._files = SMALL_FILES_MAX
+        self._looks = SMALL_LOOKS_MAX
+        self._suitable = 0
 
     @property
     def has_enough(self) -> bool:

@@ -68,7 +68,9 @@ def join(directory: str, name: str) -> str:
 
 def real_path(path: str) -> str:
     """Like os.path.realpath, but a path into a task's view stays in that view."""
-    root, real, hops = view_root(path), "", 0
+    root = view_root(path)
+    real = ""
+    hops = 0
     if not root:
         return os.path.realpath(path)
     names = deque(path[len(root) :].split("/"))
@@ -79,7 +81,8 @@ def real_path(path: str) -> str:
         elif name in ("", "."):
             continue
         elif hops < LINK_HOPS_MAX and os.path.islink(f"{root}{real}/{name}"):
-            target, hops = os.readlink(f"{root}{real}/{name}"), hops + 1
+            target = os.readlink(f"{root}{real}/{name}")
+            hops = hops + 1
             names.extendleft(reversed(target.split("/")))
             real = "" if target.startswith("/") else real
         else:

@@ -29,7 +29,9 @@ class FileWatch:
     """
 
     def __init__(self, here: Surroundings, plan: Plan, log: int) -> None:
-        self._here, self._log, self._offset = here, log, 0
+        self._here = here
+        self._log = log
+        self._offset = 0
         self._looks: list[Look] = []
         self._touched: dict[str, Touch] = {}  # since a call last returned
         self._watched: dict[str, Touch] = {}  # earlier ones, which may still be open
@@ -77,7 +79,8 @@ class FileWatch:
     def take_looks(self, has_results: bool) -> list[Look]:
         """Return what is new. With results, that includes what calls have left."""
         self._read()
-        looks, self._looks = self._looks, []
+        looks = self._looks
+        self._looks = []
         if has_results:
             touches = [touch for touch in self._touched.values() if touch.looks]
             looks += (look for touch in touches for look in _left_by(touch))
@@ -155,6 +158,7 @@ class FileWatch:
 
 @unobserved()
 def _left_by(touch: Touch) -> list[Look]:
-    status, state = states.status_at(touch.path), states.contents_at(touch.path)
+    status = states.status_at(touch.path)
+    state = states.contents_at(touch.path)
     inode = status.st_ino if status else 0
     return [x._replace(use=Use.LEFT, state=state, inode=inode) for x in touch.looks]

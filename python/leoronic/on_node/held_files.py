@@ -21,7 +21,8 @@ def held_files() -> set[str]:
 
 
 def _of_task(files_of: Callable[[str], set[str]]) -> set[str]:
-    session, paths = os.getsid(0), files_of("self")
+    session = os.getsid(0)
+    paths = files_of("self")
     for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
         with suppress(OSError):
             if pid != os.getpid() and os.getsid(pid) == session:

@@ -28,7 +28,8 @@ class Importer:
     def __init__(self, workspace: str) -> None:
         self._failures: list[str] = []  # of imports that the script had completed
         self._seconds = 0.0  # spent on imports; for installed modules, an estimate
-        self._import_began, self._module_count = 0.0, 0
+        self._import_began = 0.0
+        self._module_count = 0
         self._workspace = workspace
         self._sources: dict[str, Source] = {}
         self._has_run_script = False
@@ -50,8 +51,11 @@ class Importer:
 
     def take_seconds(self) -> float:
         """Return the time that imports have taken since this was last called."""
-        seconds, self._seconds, self._import_began = self._seconds, 0.0, 0.0
-        count, self._module_count = self._module_count, len(sys.modules)
+        seconds = self._seconds
+        self._seconds = 0.0
+        self._import_began = 0.0
+        count = self._module_count
+        self._module_count = len(sys.modules)
         return seconds if self._module_count > count else 0.0  # Failed ones recur.
 
     def _file_of(self, source: Source) -> str:
@@ -94,11 +98,13 @@ class Importer:
 
     def exec_module(self, module: types.ModuleType) -> None:
         """Run a module's source."""
-        before, began = self._seconds, time.perf_counter()
+        before = self._seconds
+        began = time.perf_counter()
         try:
             self._run_module(module)
         finally:
-            self._seconds, self._import_began = before + time.perf_counter() - began, 0
+            self._seconds = before + time.perf_counter() - began
+            self._import_began = 0
 
     def _run_module(self, module: types.ModuleType) -> None:
         source = self._sources[module.__name__]
@@ -170,7 +176,8 @@ def _without_side_effects() -> Iterator[None]:
     """Keep a repeated import from printing again or seeding all workers alike."""
     import random
 
-    state, numpy = random.getstate(), sys.modules.get("numpy.random")
+    state = random.getstate()
+    numpy = sys.modules.get("numpy.random")
     numpy_state = numpy.get_state() if numpy else None
     sys.stdout.flush()
     saved = os.dup(1)

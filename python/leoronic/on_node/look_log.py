@@ -69,7 +69,9 @@ class LookLog:
     """Writes to the descriptor `file`."""
 
     def __init__(self, here: Surroundings, plan: Plan, file: int) -> None:
-        self._here, self._sent, self._file = here, plan.files, file
+        self._here = here
+        self._sent = plan.files
+        self._file = file
         self._is_warm = bool(
             plan.script_node
         )  # Only then can the script act on polling.
@@ -153,7 +155,8 @@ class LookLog:
         local_copy = self._here.local_copy_of(path)
         folder, name = os.path.split(local_copy)
         if name in self._before.get(folder, ()):
-            before, now = self._before[folder][name], status_at(local_copy)
+            before = self._before[folder][name]
+            now = status_at(local_copy)
             if states.state_of(before) != states.state_of(now):
                 self._remark(Use.SPLIT, name, Whose.SCRIPT)
 
@@ -206,7 +209,8 @@ class LookLog:
     def _looks(
         self, use: Use, path: str, status: os.stat_result | None, has_climbed: bool
     ) -> list[Look]:
-        here, state = self._here, states.state_of(status)
+        here = self._here
+        state = states.state_of(status)
         if use is Use.LIST:
             changed = self._before.get(path, {})
             names = states.names_at(path).difference(changed)

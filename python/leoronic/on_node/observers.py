@@ -23,7 +23,8 @@ class DescriptorCapture:
 
     def __init__(self, descriptor: int, folder: str) -> None:
         self.original = os.dup(descriptor)
-        self._file, self._offset = open_scratch(folder), 0
+        self._file = open_scratch(folder)
+        self._offset = 0
         os.dup2(self._file, descriptor)
 
     def take(self, is_quiet: bool) -> bytes:

@@ -46,7 +46,8 @@ def start(listener: Listener, kept_descriptor: int) -> None:
 
     Raises OSError if the system does not allow it.
     """
-    number, monitored = SECCOMP[_column()], os.getpid()
+    number = SECCOMP[_column()]
+    monitored = os.getpid()
     (answers, to_monitored), (orders, to_monitor) = os.pipe(), os.pipe()
     child = os.fork()
     if not child:
@@ -66,7 +67,9 @@ def start(listener: Listener, kept_descriptor: int) -> None:
 def _column() -> int:
     with open("/proc/self/exe", "rb") as file:
         head = file.read(20)
-    is_wide, is_little_endian, machine = head[4] == 2, head[5] == 1, head[18]
+    is_wide = head[4] == 2
+    is_little_endian = head[5] == 1
+    machine = head[18]
     architecture = is_wide << 31 | is_little_endian << 30 | machine
     if architecture not in COLUMNS:
         raise OSError("its architecture is not known")

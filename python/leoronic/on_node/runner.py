@@ -64,7 +64,9 @@ class Runner:
         problem: str = "",
     ) -> None:
         self.setup_seconds = time.process_time()  # Python's own start
-        self._setup, self._here, self._problem = plan.setup, here, problem
+        self._setup = plan.setup
+        self._here = here
+        self._problem = problem
         # "" if the script's paths need no translation.
         self._workspace = "" if here.sight.has_real_paths else here.top
         self.stdout = DescriptorCapture(1, here.scratch)
@@ -185,9 +187,11 @@ class Runner:
         if not self._is_initialized and self._setup.initializer is not None:
             self._initialize(self._setup.initializer)
         if request.definitions != self._current:
-            began, is_first = _own_seconds(), not self._definitions
+            began = _own_seconds()
+            is_first = not self._definitions
             self._apply(request.definitions)
-            applying, importing = _own_seconds() - began, self._importer.take_seconds()
+            applying = _own_seconds() - began
+            importing = self._importer.take_seconds()
             self.setup_seconds += applying if is_first else min(applying, importing)
 
     def rehearse(self, request: Request) -> None:
@@ -210,7 +214,8 @@ class Runner:
             function, args, kwargs = cast("Call", restore.loads(request.data))
             is_loaded = True
             self._process_state.apply_settings()
-            data, stack = self._dump(function(*args, **kwargs)), ""
+            data = self._dump(function(*args, **kwargs))
+            stack = ""
         except BaseException as problem:  # Even SystemExit belongs to the caller.
             if isinstance(problem, (ImportError, SyntaxError)) and not is_loaded:
                 raise UnfitError(str(problem)) from problem
@@ -255,7 +260,8 @@ class Runner:
         versions = self._new_versions() if self._compares_packages and results else {}
         if results and self._is_other_python:
             versions["Python"], self._is_other_python = PYTHON, False
-        node, seen = os.environ.get("LEORONIC_NODE", ""), None
+        node = os.environ.get("LEORONIC_NODE", "")
+        seen = None
         notes = restore.context.notes
         if checks_files and (looks or versions or notes or not self._has_reported):
             told = tuple(notes.pop(0) for _ in range(len(notes)))

@@ -31,12 +31,12 @@ class AsChild:
 
 
 def _name_process() -> None:
-    module, end = (
-        sys.modules[PROCESS],
-        os.environ.get("LEORONIC_TASK_ID", "").split("-")[-1],
-    )
-    own, number = module.current_process(), int(end) if end.isdigit() else os.getpid()
-    own.name, own._identity = f"ClusterProcess-{number}", (number,)
+    module = sys.modules[PROCESS]
+    end = os.environ.get("LEORONIC_TASK_ID", "").split("-")[-1]
+    own = module.current_process()
+    number = int(end) if end.isdigit() else os.getpid()
+    own.name = f"ClusterProcess-{number}"
+    own._identity = (number,)
     if hasattr(module, "_ParentProcess"):  # A pipe that stays open keeps it alive.
         parent = module._ParentProcess("MainProcess", os.getppid(), os.pipe()[0])
         vars(module)["_parent_process"] = parent
@@ -51,7 +51,8 @@ def _guard_segments() -> None:
     from multiprocessing.resource_tracker import register, unregister
 
     cls = sys.modules[MODULE].SharedMemory
-    usual_init, usual_unlink = cls.__init__, cls.unlink
+    usual_init = cls.__init__
+    usual_unlink = cls.unlink
     created: set[str] = set()
     untracked: set[str] = set()
 
@@ -75,4 +76,5 @@ def _guard_segments() -> None:
         usual_unlink(self)
         created.discard(self.name)
 
-    cls.__init__, cls.unlink = init, unlink
+    cls.__init__ = init
+    cls.unlink = unlink

@@ -136,7 +136,8 @@ class Surroundings:
         return place, Whose.SCRIPT if self.sight is Sight.IN_PLACE else Whose.COPY
 
     def _outside(self, path: str) -> Iterator[tuple[str, Whose]]:
-        is_at_home, origin = self.sight.has_scripts_machine, self.origin
+        is_at_home = self.sight.has_scripts_machine
+        origin = self.origin
         is_named = self._is_named(path) or lies_in(path, origin.directory)
         is_setting = path.startswith(self._home + "/.")  # of the node's own programs
         if is_at_home or is_named or not is_setting:

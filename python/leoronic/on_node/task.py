@@ -43,7 +43,8 @@ class ReportWriter:
     """Writes a task's reports to stdout, and what its calls print to stderr."""
 
     def __init__(self, runner: Runner) -> None:
-        self._runner, self._lock = runner, threading.Lock()
+        self._runner = runner
+        self._lock = threading.Lock()
         self._stdout: BinaryIO = open(runner.stdout.original, "wb", closefd=False)
         self._stderr: BinaryIO = open(runner.stderr.original, "wb", closefd=False)
         threading.Thread(target=self._follow_output, daemon=True).start()
@@ -105,7 +106,8 @@ def _text(text: str) -> bytes:
 
 def run_calls(runner: Runner, requests: list[Request]) -> int:
     """Run calls in order, and return the task's exit code."""
-    journal, code = ReportWriter(runner), 0
+    journal = ReportWriter(runner)
+    code = 0
     for request in requests:
         try:
             result = runner.run(request)
@@ -177,11 +179,13 @@ def _open_blobs(folder: str) -> dict[str, int]:
 
 def main() -> int:
     """Run the task that the command line names."""
-    name, folder = sys.argv[2].partition(":")[0], os.path.abspath(PROGRAM)
+    name = sys.argv[2].partition(":")[0]
+    folder = os.path.abspath(PROGRAM)
     with open(f"{folder}/plan", "rb") as file:
         plan: Plan = pickle.load(file)
     problem = _enter_environment(plan.setup)
-    here, blobs = Surroundings(plan.origin), _open_blobs(f"{folder}/blobs")
+    here = Surroundings(plan.origin)
+    blobs = _open_blobs(f"{folder}/blobs")
     _remove(folder)
     if os.path.isdir(folder):
         here.scratch = folder

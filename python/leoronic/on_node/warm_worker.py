@@ -53,7 +53,8 @@ class ScriptConnection:
     """Messages to and from the script. The process ends if the script is lost."""
 
     def __init__(self, sock: socket.socket) -> None:
-        self.socket, self._file = sock, sock.makefile("rb")
+        self.socket = sock
+        self._file = sock.makefile("rb")
         self._task_output = os.dup(1)
         self._lock = threading.Lock()
 
@@ -164,7 +165,8 @@ class WarmWorker:
         here: Surroundings,
         problem: str = "",
     ) -> None:
-        self._connection, self._plan = connection, plan
+        self._connection = connection
+        self._plan = plan
         self._has_copies = here.sight is not Sight.IN_PLACE
         self._blobs = Blobs(connection)
         self._runner = Runner(plan, here, self._blobs.read, problem)
@@ -202,10 +204,8 @@ class WarmWorker:
                 self._connection.send(last)
 
     def _update(self, updates: list[NewFile]) -> None:
-        paths, run = (
-            ["./" + each.path for each in updates],
-            os.environ.get("LEORONIC_RUN", ""),
-        )
+        paths = ["./" + each.path for each in updates]
+        run = os.environ.get("LEORONIC_RUN", "")
         try:
             self._runner.watch.start_anew(updates)
             if updates:
@@ -216,7 +216,8 @@ class WarmWorker:
             self._connection.receive()  # until the script ends this process
 
     def _run_batch(self, batch: Batch) -> Ready | None:
-        request, unsent_bytes = batch.requests[0], 0
+        request = batch.requests[0]
+        unsent_bytes = 0
         if batch.is_rehearsal:
             self._runner.rehearse(request)
             spaces = (
@@ -238,7 +239,8 @@ class WarmWorker:
                 request = self._waiting.popleft()
 
     def _report(self, hands_back: bool) -> None:
-        results, self._results = self._results, []
+        results = self._results
+        self._results = []
         returned = tuple(request.id for request in self._waiting) if hands_back else ()
         if hands_back:
             self._waiting.clear()
@@ -266,7 +268,8 @@ def serve_from_node(plan: Plan, here: Surroundings, problem: str) -> int:
     if "LEORONIC_BORROWED" in os.environ:  # It has joined since this task was added.
         os.write(1, ON_BORROWED)
         return 0
-    task, run = os.environ["LEORONIC_TASK_ID"], os.environ["LEORONIC_RUN"]
+    task = os.environ["LEORONIC_TASK_ID"]
+    run = os.environ["LEORONIC_RUN"]
     sock = control.connect("pool_join", plan.script_node, task, *[run] * bool(here.way))
     control.await_joined(sock)
     connection = ScriptConnection(sock)

@@ -67,7 +67,8 @@ def usage_of(code: CodeType) -> CodeUsage:
             elif step.opname in STORES:
                 stored.add(step.argval)
             elif step.opname == "IMPORT_NAME":
-                level, members = steps[index - 2].argval, steps[index - 1].argval
+                level = steps[index - 2].argval
+                members = steps[index - 1].argval
                 imports.append(Import(level, step.argval, members or ()))
             elif step.opname == "LOAD_CONST":  # unlike co_consts, without docstrings
                 strings.update(_strings_in(step.argval))

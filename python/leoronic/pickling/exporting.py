@@ -63,7 +63,9 @@ class BindingsPacker(pickler.GlobalsPacker):
 
 def export(snapshot: Reachable) -> dict[str, Blob]:
     """Return the blobs that carry a snapshot. The first holds its Definitions."""
-    uses, versions, sources = Uses(), snapshot.versions(), _sources(snapshot)
+    uses = Uses()
+    versions = snapshot.versions()
+    sources = _sources(snapshot)
     variables = dict(snapshot.variables)
     for source in sources.values():
         if any(word in source.text for word in READS_VARIABLES):
@@ -114,7 +116,8 @@ def _step(binding: Binding, version: str) -> Reduction:
 
 
 def _sources(snapshot: Reachable) -> dict[str, Source]:
-    names, uses = ["__main__"], snapshot.uses
+    names = ["__main__"]
+    uses = snapshot.uses
     if snapshot.bindings or snapshot.unloaded or uses.code or uses.imported:
         names += modules.loaded_own_modules()
     if "cloudpickle" in uses.imported:

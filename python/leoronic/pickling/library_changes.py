@@ -102,7 +102,8 @@ def _place_of(node: ast.expr, scope: CodeScope) -> LibraryPath | None:
         is_own = type(owner) is types.ModuleType and modules.is_own(owner.__name__)
         return _home_of(node.attr, value, scope) if is_own else None
     if isinstance(node, ast.Subscript):
-        outer, index = _place_of(node.value, scope), node.slice
+        outer = _place_of(node.value, scope)
+        index = node.slice
         if outer is not None:
             is_wrapped = type(index).__name__ == "Index"  # before Python 3.9
             key = scope.evaluate(vars(index)["value"] if is_wrapped else index)
@@ -297,7 +298,8 @@ def _arguments_of(step: Step) -> settings.Arguments | None:
 
 def _affected_by(function: LibraryPath) -> list[str]:
     """Return a function's package, and those that it sets, as seaborn does."""
-    packages, todo = {modules.top_level(function.module)}, [function.get()]
+    packages = {modules.top_level(function.module)}
+    todo = [function.get()]
     for one in todo:
         if type(one) is not types.FunctionType:
             continue

@@ -77,7 +77,8 @@ def _is_in(package: str, item: object) -> bool:
 
 def replace_derived_type(cls: type) -> Reduction | None:
     """Return how to get a type that ctypes derives from another; None for others."""
-    ctypes, own = sys.modules.get("ctypes"), vars(cls)
+    ctypes = sys.modules.get("ctypes")
+    own = vars(cls)
     if ctypes is None or "_type_" not in own:
         return None
     if issubclass(cls, ctypes.Array) and own["_type_"] * own.get("_length_", 0) is cls:

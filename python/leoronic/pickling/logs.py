@@ -48,7 +48,8 @@ class Forwarder(logging.Handler):
 
     def __init__(self, logger: str, records: deque[bytes]) -> None:
         super().__init__()
-        self._logger, self._records = logger, records
+        self._logger = logger
+        self._records = records
 
     def emit(self, record: logging.LogRecord) -> None:
         """Keep a record, with its objects turned into text."""

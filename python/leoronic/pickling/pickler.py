@@ -125,7 +125,8 @@ class Packer(pickle.Pickler):
     def __init__(self, uses: Uses, roots: Iterable[str] = ()) -> None:
         self._file = io.BytesIO()
         super().__init__(self._file, PROTOCOL)
-        self.uses, self.roots = uses, tuple(roots)
+        self.uses = uses
+        self.roots = tuple(roots)
         self.extra_reducers: Reducers = {}
         # By id, with the original, which must stay alive for its id to stay its own.
         self._replaced: dict[int, tuple[object, object]] = {}
@@ -311,7 +312,8 @@ class Packer(pickle.Pickler):
     # --- functions --------------------------------------------------------------------
 
     def _replace_function(self, function: types.FunctionType) -> Reduction | None:
-        module, name = function.__module__, function.__qualname__
+        module = function.__module__
+        name = function.__qualname__
         if is_named(function) and not modules.is_own(module):
             self.uses.packages.add(module)
             return None

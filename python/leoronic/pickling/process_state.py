@@ -138,7 +138,9 @@ class AfterImport:
     """Stands in for a module's loader, to call a function when that has finished."""
 
     def __init__(self, spec: ModuleSpec, then: Callable[[], None]) -> None:
-        self._spec, self._loader, self._then = spec, spec.loader, then
+        self._spec = spec
+        self._loader = spec.loader
+        self._then = then
 
     def __getattr__(self, name: str) -> object:
         return getattr(self._loader, name)

@@ -91,7 +91,8 @@ class Reachable:
         self.stored: set[tuple[str, str]] = set()  # globals that the code assigns
         self.is_constant = True  # nothing that it reached can change in place
         self.size = 0  # a measure of the work of taking it, in bytes pickled
-        self.roots, self._provided = roots, provided
+        self.roots = roots
+        self._provided = provided
         self.bindings: dict[tuple[int, str], Binding] = {}
         self._seen: set[object] = set()
         self._watched: list[tuple[Mapping[str, object], str, object]] = []
@@ -355,7 +356,8 @@ class Reachable:
         is_required: bool = True,
         is_followed: bool = True,
     ) -> None:
-        uses, paths = Uses(), tuple(root.path for root in self.roots)
+        uses = Uses()
+        paths = tuple(root.path for root in self.roots)
         try:
             if isinstance(owner, type) and _is_generated(owner, name, value):
                 _, data, uses = _fingerprint_once((owner, name, id(value)), paths)
@@ -482,7 +484,8 @@ def _fingerprint_once(
     attribute: tuple[type, str, int], roots: tuple[str, ...]
 ) -> tuple[object, bytes, Uses]:
     """Treat an attribute as a constant. The value is kept, since its id is the key."""
-    value, uses = vars(attribute[0])[attribute[1]], Uses()
+    value = vars(attribute[0])[attribute[1]]
+    uses = Uses()
     data = pickler.pack(GlobalsFingerprinter, value, uses, roots)
     uses.mutable.clear()
     return value, data, uses

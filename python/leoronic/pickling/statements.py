@@ -165,7 +165,8 @@ def _within(node: ast.AST) -> Iterator[ast.stmt]:
 @functools.lru_cache(maxsize=1024)
 def all_in(scope: CodeScope) -> list[tuple[ast.stmt, CodeScope]]:
     """Return every statement of a scope and of its functions, whether it ran or not."""
-    found, scopes = [], [scope]
+    found = []
+    scopes = [scope]
     for inner in scopes:
         for node in _within(inner.function or inner.tree):
             found.append((node, inner))
@@ -307,7 +308,8 @@ class PastSteps:
         scope = self.scopes.get(str(names.get("__name__")))
         if scope is None or code.co_name == "<module>":
             return scope
-        known, name = _definitions_in(scope), code.co_name
+        known = _definitions_in(scope)
+        name = code.co_name
         function = known.get((name, code.co_firstlineno)) or known.get((name, 0))
         return scope._replace(function=function) if function else None
 
@@ -355,10 +357,12 @@ class PastSteps:
                         self._enter(scope, step.origin, step.is_certain and is_whole)
 
     def _walk_blocks(self, step: Step, last_line: int) -> None:
-        node, doubtful = step.node, step._replace(is_certain=False)
+        node = step.node
+        doubtful = step._replace(is_certain=False)
         outcome = _outcome(node.test, step.scope) if isinstance(node, ast.If) else None
         if is_main_guard(node) and step.scope.module == "__main__":
-            step, doubtful = step._replace(origin=""), doubtful._replace(origin="")
+            step = step._replace(origin="")
+            doubtful = doubtful._replace(origin="")
         if isinstance(node, ast.If) and outcome is not None:
             self._walk(node.body if outcome else node.orelse, step, last_line)
         elif isinstance(node, (ast.For, ast.While)):

@@ -14,7 +14,8 @@ class Reduction:
     __slots__ = ("function", "arguments")
 
     def __init__(self, function: object, *arguments: object) -> None:
-        self.function, self.arguments = function, arguments
+        self.function = function
+        self.arguments = arguments
 
     def __reduce__(self) -> tuple[object, tuple[object, ...]]:
         return self.function, self.arguments
@@ -27,7 +28,8 @@ class Blob:
     _latest: weakref.WeakValueDictionary[int, Blob] = weakref.WeakValueDictionary()
 
     def __init__(self, digest: str, data: bytes) -> None:
-        self.digest, self.data = digest, data
+        self.digest = digest
+        self.data = data
 
     @classmethod
     def of(cls, data: bytes) -> Blob:

@@ -21,7 +21,8 @@ class BatchTask:
     """A task whose end the pool is waiting for."""
 
     def __init__(self, name: str, hints: str, is_own: bool, had_finished: bool) -> None:
-        self.id, self.hints = name, hints
+        self.id = name
+        self.hints = hints
         self.is_own = is_own  # added by this pool, not joined
         self.is_fresh = is_own  # its copies of files are no older than its calls
         self.had_finished = had_finished  # when it was joined
@@ -80,7 +81,8 @@ def hints_of(calls: Sequence[str]) -> str:
 
 def read_messages(output: bytes) -> Iterator[object]:
     """Yield what a task has printed, up to where a crash has cut it off."""
-    view, position = memoryview(output), 0
+    view = memoryview(output)
+    position = 0
     while position + LENGTH.size <= len(view):
         start = position + LENGTH.size
         position = start + LENGTH.unpack_from(view, position)[0]

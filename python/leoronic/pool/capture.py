@@ -68,7 +68,8 @@ class Capturer:
 
     def __init__(self, is_named: bool, sends_files: bool) -> None:
         self.context = ""  # what else a named pool's results depend on
-        self._is_named, self._sends_files = is_named, sends_files
+        self._is_named = is_named
+        self._sends_files = sends_files
         # Never held while iterating over the user's calls, which may wait for others.
         self._lock = threading.RLock()
         self._files = FileReader(withholds=sends_files)
@@ -88,7 +89,8 @@ class Capturer:
 
         Settings that hold the user's code or large values go with the initializer.
         """
-        plain, complete = [], []
+        plain = []
+        complete = []
         for setting in library_changes.all_settings():
             uses = Uses()
             try:
@@ -176,7 +178,8 @@ class Capturer:
             names |= snapshot.names
             strings |= snapshot.uses.strings
         if not self._sends_files:
-            names, strings = set(), set()
+            names = set()
+            strings = set()
         with self._lock:
             files = self._files.read(send, names, strings, self._roots, is_burst)
         context = digest_of(self.context, files.key()) if self._is_named else ""
@@ -218,9 +221,11 @@ class Capturer:
     # --- arguments --------------------------------------------------------------------
 
     def _pack(self, item: object) -> PickledPart:
-        uses, roots = Uses(), [root.path for root in self._roots]
+        uses = Uses()
+        roots = [root.path for root in self._roots]
         try:
-            data, digest = pickler.pack(pickler.Packer, item, uses, roots), ""
+            data = pickler.pack(pickler.Packer, item, uses, roots)
+            digest = ""
             if self._is_named:
                 again = Uses()
                 digest = digest_of(
@@ -246,7 +251,8 @@ class Capturer:
     ) -> tuple[bytes, str, Uses]:
         """Return a call's pickle, its digest and what it depends on."""
         values = [*args, *kwargs.values()]
-        digests, uses = [head.digest, *kwargs], head.uses
+        digests = [head.digest, *kwargs]
+        uses = head.uses
         mutable = set(head.uses.mutable)
         for index, value in enumerate(values):
             if type(value) in ATOMS:
@@ -273,7 +279,8 @@ class Capturer:
 
     def _snapshot(self, uses: Uses, is_burst: bool) -> CapturedState:
         """Return the current snapshot, which is often the previous one."""
-        key, began = _starting_points(uses, self._variables), time.monotonic()
+        key = _starting_points(uses, self._variables)
+        began = time.monotonic()
         old = self._snapshots.pop(key, None)
         if (
             old is not None

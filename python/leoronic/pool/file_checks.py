@@ -162,12 +162,14 @@ class WorkerLooks:
     def note_update(self, versions: Mapping[str, str]) -> None:
         """Learn that the worker now has the script's versions of some paths."""
         self._synced.update((p, (time.time_ns(), v)) for p, v in versions.items())
-        self._copies, self._checked = self._others(versions), (None, -math.inf, True)
+        self._copies = self._others(versions)
+        self._checked = (None, -math.inf, True)
 
     def shed_looks(self) -> None:
         """Have the worker report its looks anew, if checking them all would be slow."""
         if len(self._copies) > CHECKED_MAX:
-            self._copies, self.starts_anew = {}, True
+            self._copies = {}
+            self.starts_anew = True
 
     def has_written(self, path: str, state: str | None, submitted_at: float) -> bool:
         """Return whether the worker has made a file's state at a submit, or since."""

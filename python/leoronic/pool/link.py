@@ -48,7 +48,8 @@ class PortChannel:
     def __init__(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        self.reader, self.writer = reader, writer
+        self.reader = reader
+        self.writer = writer
 
     async def parts(self) -> AsyncIterator[Part]:
         """Yield the parts of the answer, up to its exit code."""
@@ -86,7 +87,8 @@ class NodeLink:
     def __init__(
         self, options: PoolOptions, setup: Setup, initializer: Captured | None
     ) -> None:
-        self.options, self.setup = options, setup
+        self.options = options
+        self.setup = setup
         self.setup_blobs = initializer.blobs if initializer else {}
         self.transient_name = "pool-" + os.urandom(4).hex()
         self.status = PoolStatus(options)
@@ -225,7 +227,8 @@ class NodeLink:
                 output = b"".join(one.output for one in parts)
                 notes = [one.message for one in parts if one.kind == b"E"]
                 undelivered = "".join(one.message for one in parts if one.kind == b"U")
-                is_void, parts = any(one.kind == b"V" for one in parts), []
+                is_void = any(one.kind == b"V" for one in parts)
+                parts = []
                 if state != "lost":  # Otherwise its output is gone, and it runs again.
                     self.end(
                         task,
@@ -298,10 +301,12 @@ class NodeLink:
         self, folder: str, task_request: TaskRequest | None
     ) -> tuple[list[str], str]:
         """Write the calls' files. Return options, and the directory to add from."""
-        copies, root = os.path.join(folder, FILES), control.view_root()
+        copies = os.path.join(folder, FILES)
+        root = control.view_root()
         if task_request is None:
             return ["--home", "/", "--send", PROGRAM], copies
-        view, words = task_request.files.view, self._run_options(task_request)
+        view = task_request.files.view
+        words = self._run_options(task_request)
         paths = view.write(copies)
         view.check_unchanged()
         if "no-send" in self.options.given or not self.status.has_views:

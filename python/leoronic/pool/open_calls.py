@@ -58,7 +58,8 @@ class OpenCalls:
     def admit(self) -> list[Future]:
         """Return the calls that have been added since the last time."""
         with self.lock:
-            calls, self.incoming = self.incoming, []
+            calls = self.incoming
+            self.incoming = []
         return calls
 
     def open_calls(self) -> list[Future]:
@@ -120,7 +121,8 @@ class OpenCalls:
 
     def fits(self, call: Future, manners: Manners, moot: Manners = frozenset()) -> bool:
         """Return whether a call may run in a process that has these manners."""
-        needed, manners = self._needed_by(call) - moot, manners - moot
+        needed = self._needed_by(call) - moot
+        manners = manners - moot
         if call.files.uses_files:
             return manners == needed
         return needed <= manners <= needed | FOR_FILES
@@ -161,7 +163,8 @@ class OpenCalls:
         if result.traceback and isinstance(value, BaseException):
             error = explain(value, result.traceback)
         if self._close(call, error is not None):
-            call.request, call.blobs = call.request._replace(data=b""), {}
+            call.request = call.request._replace(data=b"")
+            call.blobs = {}
             if error is None:
                 call.set_result(value)
             else:

@@ -29,8 +29,10 @@ class Pacing:
     """The estimates for one link."""
 
     def __init__(self, status: PoolStatus, backlog: OpenCalls) -> None:
-        self._status, self._backlog = status, backlog
-        self._waited_s, self._looked_at = 0.0, time.monotonic()
+        self._status = status
+        self._backlog = backlog
+        self._waited_s = 0.0
+        self._looked_at = time.monotonic()
         self._waiting_since = self._looked_at  # Calls have been pending ever since.
 
     def note_time(self, workers: Sequence[WorkerRecord]) -> None:
@@ -50,7 +52,8 @@ class Pacing:
 
     def most_workers(self, workers: Sequence[WorkerRecord]) -> int:
         """Return how many workers are worth having now."""
-        status, backlog = self._status, self._backlog
+        status = self._status
+        backlog = self._backlog
         known = [worker for worker in workers if worker.is_serving]
         if not status.home or not all(w.hello.node == status.home for w in known):
             return status.own_slots
@@ -70,10 +73,13 @@ class Pacing:
         self, worker: WorkerRecord, call: Future, rivals: Sequence[WorkerRecord]
     ) -> bool:
         """Return whether a call should wait for some workers that could run it too."""
-        status, backlog, now = self._status, self._backlog, time.monotonic()
+        status = self._status
+        backlog = self._backlog
+        now = time.monotonic()
         if not rivals or worker.hello.node == status.home:
             return False
-        each_s, pace = self._length_s(call, rivals), status.pace(worker.hello.node)
+        each_s = self._length_s(call, rivals)
+        pace = status.pace(worker.hello.node)
         size = sum(
             len(b.data) for d, b in call.blobs.items() if d not in worker.digests
         )

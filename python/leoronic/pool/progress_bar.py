@@ -32,7 +32,8 @@ class ProgressBar:
         self._draw()
 
     def _draw(self) -> None:
-        now, is_complete = time.monotonic(), self._done == self._total
+        now = time.monotonic()
+        is_complete = self._done == self._total
         if not self._total or (now < self._drawn_at + REDRAW_S and not is_complete):
             return
         bar = "#" * (WIDTH * self._done // self._total)
@@ -44,6 +45,7 @@ class ProgressBar:
             line += ", %d:%02d left" % divmod(left, 60)
         ending = "\n" if is_complete else ""
         show_output(b"", f"\r{line:<{self._length}}{ending}".encode())
-        self._length, self._drawn_at = len(line), now
+        self._length = len(line)
+        self._drawn_at = now
         if is_complete:
             self._total = self._done = self._failed = self._length = 0

@@ -41,7 +41,8 @@ class QueuedCalls:
 
     def __init__(self, link: NodeLink, backlog: OpenCalls) -> None:
         self.adding = 0  # requests in progress
-        self._link, self._backlog = link, backlog
+        self._link = link
+        self._backlog = backlog
         self._remedies = Remedies(link.options, link.status, backlog)
         self._is_named = bool(link.options.name)
         self._job = link.options.name or link.transient_name
@@ -106,7 +107,8 @@ class QueuedCalls:
         return False
 
     def _join(self, name: str) -> BatchTask | None:
-        hints, state = self._hints.pop(name, ""), self._link.status.state(name)
+        hints = self._hints.pop(name, "")
+        state = self._link.status.state(name)
         if not hints or state == "deleted":
             return None
         if state == "waiting" and batches.has_other_options(name, self._options_hash):
@@ -166,7 +168,8 @@ class QueuedCalls:
         The queue gets little more than it can run, so that later calls are grouped by
         better estimates. A named pool hands over everything after a short trial.
         """
-        backlog, slots = self._backlog, self._link.status.slots
+        backlog = self._backlog
+        slots = self._link.status.slots
         self._peak = max(self._peak, len(backlog.pending)) if backlog.pending else 0
         if not is_urgent and self._is_worth_waiting(slots):
             return
@@ -195,7 +198,8 @@ class QueuedCalls:
 
     def overflow(self) -> None:
         """Turn the first pending calls into a task for borrowed nodes, if one fits."""
-        status, head = self._link.status, self._backlog.head()
+        status = self._link.status
+        head = self._backlog.head()
         self._peak = len(self._backlog.pending)
         spare = status.slots - status.own_slots
         limit = spare if self._link.options.max_workers else 2 * spare
@@ -204,7 +208,8 @@ class QueuedCalls:
 
     def _is_worth_waiting(self, slots: int) -> bool:
         """Return whether short calls are still arriving, too few to fill the tasks."""
-        pending, now = self._backlog.pending, time.monotonic()
+        pending = self._backlog.pending
+        now = time.monotonic()
         if not pending or now > pending[0].submitted_at + TRIAL_S:
             return False
         estimate = self._backlog.estimate(pending[0])
@@ -224,7 +229,9 @@ class QueuedCalls:
             count = 1 if is_trial else math.ceil(self._peak / UNTIMED_TASKS_MAX)
         else:
             count = batches.size(estimate, seconds, self._peak, slots)
-        group, blobs, size = [backlog.pending.popleft()], set(head.blobs), 0
+        group = [backlog.pending.popleft()]
+        blobs = set(head.blobs)
+        size = 0
         while len(group) < min(count, self._calls_max) and size < TASK_BYTES:
             call = backlog.head()
             if (
@@ -355,13 +362,12 @@ class QueuedCalls:
         reports = [message for message in messages if isinstance(message, Report)]
         last = messages[-1] if messages else None
         looks = [look for each in reports if each.seen for look in each.seen.looks]
-        calls, has_effects = list(task.calls.values()), any(map(is_effect, looks))
+        calls = list(task.calls.values())
+        has_effects = any(map(is_effect, looks))
         if not task.had_finished:
             self._remedies.on_void(task.id, calls, not has_effects)
-        rejects, judged = (
-            self._remedies.rejects,
-            reports * (task.is_fresh and not ending.is_void),
-        )
+        rejects = self._remedies.rejects
+        judged = reports * (task.is_fresh and not ending.is_void)
         why = next(filter(None, (rejects(r, calls, task.manners) for r in judged)), "")
         if ending.is_void or why:
             if isinstance(last, Unfit) and last.successor:
@@ -479,7 +485,8 @@ class QueuedCalls:
                     BatchTask(unfit.successor, task.hints, True, False)
                 )
                 successor.is_overflow = task.is_overflow
-                successor.is_fresh, successor.manners = task.is_fresh, task.manners
+                successor.is_fresh = task.is_fresh
+                successor.manners = task.manners
                 self._to_follow.append(successor.id)
             successor.give(left)
         self._remedies.on_unfit(left[0], unfit)

@@ -46,11 +46,14 @@ class Remedies:
     def __init__(
         self, options: PoolOptions, status: PoolStatus, backlog: OpenCalls
     ) -> None:
-        self._options, self._status, self._backlog = options, status, backlog
+        self._options = options
+        self._status = status
+        self._backlog = backlog
 
     def rejects(self, report: Report, calls: Sequence[Future], had: Manners) -> str:
         """Return why all calls that a process has are to run again, or ''."""
-        seen, is_sent = report.seen, "no-send" not in self._options.given
+        seen = report.seen
+        is_sent = "no-send" not in self._options.given
         if seen is None:
             return ""
         for look in seen.looks if calls else ():
@@ -74,7 +77,8 @@ class Remedies:
         self, gap: Gap, calls: Sequence[Future], seen: Seen, had: Manners
     ) -> str:
         """Have a gap judged; return why calls run again or have failed, or ''."""
-        backlog, why = self._backlog, f"on {seen.node} it {gap.what}"
+        backlog = self._backlog
+        why = f"on {seen.node} it {gap.what}"
         decision = self._decision(gap, calls[0], seen.node, seen.sight.is_at_home, had)
         if gap.lack == "ROOM":
             if decision.is_failure:
@@ -111,7 +115,8 @@ class Remedies:
     def _decision(
         self, gap: Gap, call: Future, node: str, is_at_home: bool, had: Manners
     ) -> NodeDecision:
-        status, unfit = self._status, self._backlog.unfit.get(call.needs, ())
+        status = self._status
+        unfit = self._backlog.unfit.get(call.needs, ())
         machine = status.name_of(node)
         case = {
             "lack": gap.lack,
@@ -149,7 +154,9 @@ class Remedies:
     def _remark_on(
         self, look: Look, seen: Seen, calls: Sequence[Future], report: Report
     ) -> None:
-        tell, node, files = self._backlog.tell, seen.node, calls[0].files
+        tell = self._backlog.tell
+        node = seen.node
+        files = calls[0].files
         if look[:2] == (Use.UNKNOWN, Whose.COPY):
             if files.uses_files and not seen.sight.has_real_paths:
                 text = f"{node} can't tell if calls lack files outside this directory"

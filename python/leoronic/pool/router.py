@@ -38,7 +38,9 @@ class Router:
     """Connects the parts that run the calls of one link."""
 
     def __init__(self, link: NodeLink, backlog: OpenCalls, lends_core: bool) -> None:
-        self._link, self._backlog, self._lends_core = link, backlog, lends_core
+        self._link = link
+        self._backlog = backlog
+        self._lends_core = lends_core
         self._is_named = bool(link.options.name)
         self._queued = QueuedCalls(link, backlog)
         self._standbys = Standbys(link, backlog, self._queued)
@@ -49,11 +51,9 @@ class Router:
 
     def step(self, script: ScriptState) -> bool:
         """Make all decisions that are due. Return whether the link may be closed."""
-        backlog, queued, workers = (
-            self._backlog,
-            self._queued,
-            self._worker_links.workers,
-        )
+        backlog = self._backlog
+        queued = self._queued
+        workers = self._worker_links.workers
         backlog.pending.extend(c for c in backlog.admit() if not queued.adopt(c))
         is_closing = script.may_close and not backlog.open
         needs_cores = queued.is_waiting()
@@ -81,7 +81,8 @@ class Router:
         return is_closing and all(w.is_stopped and not w.held for w in workers)
 
     def _prefers_workers(self, is_leaving: bool) -> bool:
-        backlog, status = self._backlog, self._link.status
+        backlog = self._backlog
+        status = self._link.status
         if self._lends_core:
             return True
         if not status.own_slots or (backlog.unfit and status.own_slots < status.slots):
@@ -101,7 +102,8 @@ class Router:
         return backlog.pending_seconds() <= seconds * status.own_slots
 
     def _dispatch_to_workers(self) -> None:
-        backlog, queued = self._backlog, self._queued
+        backlog = self._backlog
+        queued = self._queued
         while backlog.head() is not None and queued.adopt(backlog.pending[0]):
             backlog.pending.popleft()
         self._warm.dispatch(self._lends_core)
@@ -115,7 +117,8 @@ class Router:
 
     def _is_too_much_for_workers(self) -> bool:
         """Return whether a new task would get to a pending call before the workers."""
-        backlog, head = self._backlog, self._backlog.head()
+        backlog = self._backlog
+        head = self._backlog.head()
         if head is None:
             return False
         if time.monotonic() > head.submitted_at + OVERDUE_S:

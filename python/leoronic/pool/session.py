@@ -37,7 +37,8 @@ class Session:
         self.is_interrupted = False  # hand everything over, or stop it, at once
         self.idle_s = math.inf  # Then the thread ends, and the next call starts one.
         self.slots = 0  # while the thread is connected
-        self._options, self._backlog = options, backlog
+        self._options = options
+        self._backlog = backlog
         self._thread: threading.Thread | None = None
         self._pid = 0  # of the process that has the thread
         self._starting: list[Future] = []  # are cancelled unless they start in time
@@ -66,7 +67,8 @@ class Session:
                 arguments = setup, initializer
                 thread = threading.Thread(target=self._run, args=arguments)
                 thread.start()
-                self._pid, self._thread = os.getpid(), thread
+                self._pid = os.getpid()
+                self._thread = thread
         if not is_awake:
             self.wake()
         return calls
@@ -127,7 +129,8 @@ class Session:
     # --- the thread -------------------------------------------------------------------
 
     def _run(self, setup: Setup, initializer: Captured | None) -> None:
-        backlog, failures = self._backlog, 0
+        backlog = self._backlog
+        failures = 0
         while True:
             self.slots = 0
             try:
@@ -201,6 +204,7 @@ class Session:
         """Make all decisions that are due. Return whether the link may be closed."""
         is_leaving = not threading.main_thread().is_alive()
         is_urgent = self._notice_interrupt() and is_leaving
-        has_cancelled, self._has_cancelled = self._has_cancelled, False
+        has_cancelled = self._has_cancelled
+        self._has_cancelled = False
         may_close = self.is_shut or is_leaving or is_expired
         return router.step(ScriptState(may_close, is_leaving, is_urgent, has_cancelled))

@@ -38,7 +38,9 @@ class Standbys:
     """The standbys and receipts of one link."""
 
     def __init__(self, link: NodeLink, backlog: OpenCalls, queued: QueuedCalls) -> None:
-        self._link, self._backlog, self._queued = link, backlog, queued
+        self._link = link
+        self._backlog = backlog
+        self._queued = queued
         self._standbys: list[Standby] = []
         self._look_at = self._renew_at = self._save_at = 0.0
         self._unsaved: list[tuple[str, Report]] = []  # with the function's name
@@ -95,7 +97,8 @@ class Standbys:
         }
 
     def _renew(self, shares: dict[WorkerRecord, list[Future]]) -> None:
-        old, self._renew_at = list(self._standbys), time.monotonic() + RENEW_S
+        old = list(self._standbys)
+        self._renew_at = time.monotonic() + RENEW_S
         for worker, calls in shares.items():
             for group in self._queued.split(calls):
                 task = self._queued.new_id([call.id for call in group], STANDBY)
@@ -142,7 +145,8 @@ class Standbys:
 
     async def _add_receipt(self, function: str, value: str, output: bytes) -> None:
         program = {"start": f"exec cat {PROGRAM}/results\n".encode(), "results": output}
-        job, options = self._link.options.name, ["--no-results"]
+        job = self._link.options.name
+        options = ["--no-results"]
         try:
             await self._link.add(job, function, [value], options, program, None)
         except ValueError as problem:

@@ -67,7 +67,8 @@ class PoolStatus:
 
     def update(self, line: bytes | str) -> list[TaskStatus]:
         """Read a line of pool_status, and return the tasks that are new."""
-        news, options = json.loads(line), self._options
+        news = json.loads(line)
+        options = self._options
         self.nodes = [
             node
             for node in (NodeStatus(**fields) for fields in news["nodes"])

@@ -81,7 +81,8 @@ class StoredResult(NamedTuple):
 
     def suits(self, call: Future, link: NodeLink, backlog: OpenCalls) -> bool:
         """Return whether it is still right for a call of a later run of the script."""
-        files, stored_looks = call.files, self.stored_looks
+        files = call.files
+        stored_looks = self.stored_looks
         if self.seen is None:  # Version 1.2 noted only the files that it had sent.
             named = filter(None, map(status_at, files.outside))
             submitted = time.time() - time.monotonic() + call.submitted_at
@@ -102,11 +103,15 @@ class StoredResult(NamedTuple):
 
 def stored_in(reports: Sequence[Report]) -> list[StoredResult]:
     """Return the results of a task, each with what was printed and used up to it."""
-    found, stored_looks, seen, count = [], StoredLooks(reports), None, 0
+    found = []
+    stored_looks = StoredLooks(reports)
+    seen = None
+    count = 0
     versions: dict[str, str] = {}
     stdout = stderr = b""
     for report in reports:
-        stdout, stderr = stdout + report.stdout, stderr + report.stderr
+        stdout = stdout + report.stdout
+        stderr = stderr + report.stderr
         if report.seen is not None:
             count += len(report.seen.looks)
             versions.update(report.seen.versions)

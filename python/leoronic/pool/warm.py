@@ -43,7 +43,9 @@ class WarmWorkers:
     def __init__(
         self, link: NodeLink, backlog: OpenCalls, worker_links: WorkerLinks
     ) -> None:
-        self._link, self._backlog, self._worker_links = link, backlog, worker_links
+        self._link = link
+        self._backlog = backlog
+        self._worker_links = worker_links
         self._pacing = Pacing(link.status, backlog)
         self._has_had_standin = False
         self._numbers = itertools.count(1)
@@ -54,7 +56,8 @@ class WarmWorkers:
 
     def dispatch(self, lends_core: bool) -> None:
         """Give pending calls to idle workers, and start workers for the rest."""
-        status, workers = self._link.status, self._worker_links.workers
+        status = self._link.status
+        workers = self._worker_links.workers
         if self._backlog.head() is None:
             return
         self._wanted_at = time.monotonic()
@@ -80,9 +83,11 @@ class WarmWorkers:
 
     def tend(self, has_cancelled: bool, why_all_go: str) -> None:
         """Collect the files of idle workers, and end the unwanted ones."""
-        now, status = time.monotonic(), self._link.status
+        now = time.monotonic()
+        status = self._link.status
         stuck = {task.id: task.obstacle for task in status.stuck()}
-        elapsed, self._tended_at = now - self._tended_at, now
+        elapsed = now - self._tended_at
+        self._tended_at = now
         self._pacing.note_time(self._worker_links.workers)
         for worker in self._worker_links.workers:
             if worker.is_leaving or worker.is_collected:
@@ -132,7 +137,8 @@ class WarmWorkers:
         """Return why an idle worker must end; '' if the user has asked for that."""
         if worker.calls_given >= self._link.options.calls_per_process:
             return ""
-        now, status = time.monotonic(), self._link.status.tasks.get(worker.task)
+        now = time.monotonic()
+        status = self._link.status.tasks.get(worker.task)
         turn = max(TURN_S, SETUP_FACTOR * self._backlog.setup_seconds)
         if self._link.options.name and len(worker.basis.looks) > LOOKS_KEPT:
             return "calls had used too many files to keep track of"
@@ -199,21 +205,26 @@ class WarmWorkers:
         blobs = {digest: blob for call in calls for digest, blob in call.blobs.items()}
         worker.blobs = {**self._link.setup_blobs, **blobs}
         worker.digests = set(worker.blobs)
-        worker.busy_at, worker.unanswered_s = time.monotonic(), 0.0
+        worker.busy_at = time.monotonic()
+        worker.unanswered_s = 0.0
         news = updates if updates or worker.basis.starts_anew else None
         requests = [call.request for call in calls]
         worker.send(Batch(requests, small_blobs(blobs), news, not worker.is_ready))
         worker.rehearsed = [] if worker.is_ready else [copy.copy(first)]
-        worker.is_ready, worker.basis.starts_anew = True, False
+        worker.is_ready = True
+        worker.basis.starts_anew = False
         return True
 
     def _take_batch(self, worker: WorkerRecord, first: Future) -> list[Future]:
-        backlog, slots = self._backlog, self._link.status.slots
+        backlog = self._backlog
+        slots = self._link.status.slots
         backlog.pending.remove(first)
         most = min(BATCH_CALLS, math.ceil((len(backlog.pending) + 1) / slots))
         most = min(most, self._link.options.calls_per_process - worker.calls_given)
-        calls, digests = [first], set(first.blobs)
-        seconds, size = backlog.estimate(first) or BATCH_S, 0
+        calls = [first]
+        digests = set(first.blobs)
+        seconds = backlog.estimate(first) or BATCH_S
+        size = 0
         most_s = BATCH_S / self._link.status.pace(worker.hello.node)
         while len(calls) < most and size < BATCH_BYTES and not first.runs_alone:
             call = backlog.head()
@@ -276,7 +287,8 @@ class WarmWorkers:
 
     def _start_standin(self) -> None:
         """The script's machine was busy, but may be free before the others are warm."""
-        call, status = self._backlog.head(), self._link.status
+        call = self._backlog.head()
+        status = self._link.status
         if call is None or self._has_had_standin or not status.home:
             return
         if len(self._worker_links.workers) < status.own_slots and self._all_are_cold():
@@ -291,7 +303,8 @@ class WarmWorkers:
         return has_same_nodes and fits and call.files.accepts(model.files.view)
 
     async def _add(self, model: Future, workers: list[WorkerRecord]) -> None:
-        link, node = self._link, ""
+        link = self._link
+        node = ""
         for worker in workers:
             channel = await link.connect("pool_accept", worker.task)
             node = (await channel.read_line()).decode()

@@ -79,8 +79,10 @@ class WorkerLinks:
         on_leaving: Callable[[WorkerRecord], None],
     ) -> None:
         self.workers: list[WorkerRecord] = []
-        self._on_results, self._on_leaving = on_results, on_leaving
-        self._link, self._backlog = link, backlog
+        self._on_results = on_results
+        self._on_leaving = on_leaving
+        self._link = link
+        self._backlog = backlog
         self._copies: dict[tuple[str, str], BlobCopy] = {}  # by node and digest
         self._failed_starts = 0
         self._remedies = Remedies(link.options, link.status, backlog)
@@ -94,7 +96,8 @@ class WorkerLinks:
 
     def stop(self, worker: WorkerRecord, keeps_files: bool = False) -> None:
         """End a worker, even in the middle of a call."""
-        worker.is_stopped, writer = True, worker.writer
+        worker.is_stopped = True
+        writer = worker.writer
         if writer is not None and (keeps_files or worker.held or worker.view is None):
             # It ends by itself, so its files still come home.
             self._dismiss(worker, writer.close)
@@ -107,13 +110,18 @@ class WorkerLinks:
         if worker.basis.has_effects:
             self._backlog.tell_of_repeat(worker.unfinished(), why)
         self._backlog.requeue(worker.unfinished())
-        worker.calls, worker.held, worker.rehearsed, worker.why_ended = {}, [], [], why
+        worker.calls = {}
+        worker.held = []
+        worker.rehearsed = []
+        worker.why_ended = why
         self.stop(worker)
 
     def time_out(self, worker: WorkerRecord) -> None:
         """End a worker whose call has run for too long."""
-        calls, worker.calls = list(worker.calls.values()), {}
-        limit, node = self._link.options.timeout_s, worker.hello.node
+        calls = list(worker.calls.values())
+        worker.calls = {}
+        limit = self._link.options.timeout_s
+        node = worker.hello.node
         text = f"{calls[0].name} failed on {node}: timeout after {limit:g} s"
         worker.interrupted = self._blame(worker, calls, TaskDied(text))
         worker.why_ended = "a call ran out of time"
@@ -147,7 +155,8 @@ class WorkerLinks:
             await self._converse(worker, channel, has_greeting=True)
         finally:
             channel.writer.close()
-        status, deadline = self._link.status, time.monotonic() + GRACE_S
+        status = self._link.status
+        deadline = time.monotonic() + GRACE_S
         while not ending.done() or worker.is_collected:
             known = status.tasks.get(worker.task)
             if worker.is_stopped and time.monotonic() > deadline:
@@ -168,7 +177,8 @@ class WorkerLinks:
         is_orderly = ending.state == "done" and not ending.output
         if is_orderly or ending.state not in ("done", "failed"):
             return ending
-        status, deadline = self._link.status, time.monotonic() + GRACE_S
+        status = self._link.status
+        deadline = time.monotonic() + GRACE_S
         while status.state(worker.task) not in FINISHED and time.monotonic() < deadline:
             await asyncio.sleep(STATUS_S)
         known = status.tasks.get(worker.task)
@@ -279,7 +289,8 @@ class WorkerLinks:
         first = (calls or worker.rehearsed)[0]
         if worker.seen.sight is Sight.FULL and first.submitted_at > worker.added_at:
             return self._discard(worker, "a package may have been installed since")
-        worker.calls, worker.rehearsed = {}, []
+        worker.calls = {}
+        worker.rehearsed = []
         if isinstance(message, Broken):
             self._backlog.break_down(message.traceback)
         else:
@@ -306,14 +317,16 @@ class WorkerLinks:
                     why = f"it waits for {look.path}, which its copy of the files lacks"
                     self._backlog.tell_of_repeat(calls, why)
                     return why
-        rulings, had = self._remedies, worker.manners
+        rulings = self._remedies
+        had = worker.manners
         failures = ((worker.calls[result.id], result) for result in report.results)
         why = rulings.rejects(report, calls or worker.rehearsed, had)
         whys = (rulings.repeats_failure(*pair, worker.seen, had) for pair in failures)
         return why or max(whys, default="")
 
     def _on_report(self, worker: WorkerRecord, report: Report) -> None:
-        backlog, pace = self._backlog, self._link.status.pace(worker.hello.node)
+        backlog = self._backlog
+        pace = self._link.status.pace(worker.hello.node)
         objection = self._objection(worker, report)
         if objection:
             return self._discard(worker, objection)
@@ -329,7 +342,8 @@ class WorkerLinks:
         for name, group in itertools.groupby(ended, key=lambda pair: pair[0].name):
             backlog.learn(name, [result for _, result in group], pace)
         if not (worker.calls or worker.rehearsed):
-            worker.idle_at, worker.blobs = time.monotonic(), {}
+            worker.idle_at = time.monotonic()
+            worker.blobs = {}
         elif report.returned:  # The call that is still running is slower than expected.
             running = next(iter(worker.calls.values()))
             seconds = (time.monotonic() - worker.busy_at) / pace
@@ -372,7 +386,8 @@ class WorkerLinks:
 
     def _is_overtaken(self, worker: WorkerRecord) -> bool:
         """Repeat a worker's calls if a file that they changed has changed here too."""
-        view, calls = worker.view, worker.unfinished()
+        view = worker.view
+        calls = worker.unfinished()
         for look in worker.basis.amended if calls else ():
             assert view is not None
             is_folded = look.path in view.files and view.files[look.path].data is None
@@ -399,7 +414,8 @@ class WorkerLinks:
 
     def _release(self, worker: WorkerRecord, notes: Sequence[str]) -> None:
         """Answer the calls whose files have been delivered."""
-        held, worker.held = worker.held, []
+        held = worker.held
+        worker.held = []
         lost = lost_updates([look.path for look in worker.basis.amended], notes)
         worker.basis.amended = []
         for note in notes:
@@ -411,7 +427,8 @@ class WorkerLinks:
     def _deliver(
         self, worker: WorkerRecord, report: Report, calls: list[Future]
     ) -> None:
-        good, again = [], []
+        good = []
+        again = []
         for call, result in zip(calls, report.results):
             if result.traceback and self._takes_retry(worker, call):
                 again.append(call)
@@ -426,7 +443,8 @@ class WorkerLinks:
 
     def _settle(self, worker: WorkerRecord, ending: Ending) -> None:
         """Decide what becomes of the calls of a worker that has ended."""
-        backlog, error = self._backlog, TaskDied(ending.description)
+        backlog = self._backlog
+        error = TaskDied(ending.description)
         self.workers.remove(worker)
         self._leave(worker)
         is_plain = not worker.basis.has_effects

@@ -33,7 +33,9 @@ class WorkerRecord:
         needs: str,
         manners: Manners = frozenset(),
     ) -> None:
-        self.task, self.needs, self.manners = task, needs, manners
+        self.task = task
+        self.needs = needs
+        self.manners = manners
         self.added_at = time.monotonic()  # Its copies of files are no older.
         self.seen = Seen("", Sight.PLAIN, [], {})  # as in its latest report
         self.basis = WorkerLooks()
@@ -95,7 +97,9 @@ class WorkerRecord:
 
         Any other outdated copy shows in its looks, if the call uses it.
         """
-        old, new, updates = self.view, call.files.view, []
+        old = self.view
+        new = call.files.view
+        updates = []
         if old is None or not self.may_be_outdated_for(call):
             return []
         if old.home == new.home and self.seen.sight is Sight.IN_PLACE:
@@ -118,7 +122,8 @@ class WorkerRecord:
         return updates if is_current else None
 
     def _update(self, place: str, view: WorkspaceFiles, call: Future) -> NewFile | None:
-        path, file = os.path.join(view.home, place), view.files.get(place)
+        path = os.path.join(view.home, place)
+        file = view.files.get(place)
         is_plain = os.path.realpath(path) == path and not place.startswith(OUTSIDE)
         # An equal state proves nothing: a write through a mapping may keep the time.
         if not is_plain or self.basis.has_written(place, None, call.submitted_at):
