@@ -116,6 +116,7 @@ class Judge:
         self.last_death = -COPY_S
         self.outcomes = {}  # task -> the first state and run that ended it
         self.interrupted = set()  # tasks of which a run was lost or undone anywhere
+        self.split = set()  # tasks that two sides of a partition may have granted
         self.originals = {}  # second copy -> its original
         self.voids, self.traces = {}, set()  # run -> the kind of its lack; digests
         self.traced_values = {}  # a trace -> the values whose programs it has
@@ -209,6 +210,8 @@ class Judge:
             # The sides of a partition may each have granted the task.
             firsts = [run for run in self.of_task.get(key, ()) if not run.original]
             is_split = not self.is_healthy and len(firsts) > 1
+            if is_split:
+                self.split.add(key)
             is_same = first == outcome or key in self.interrupted or is_split
             self.check(is_same, "RACE", "%s ends as %s and as %s", key, first, outcome)
 
@@ -521,7 +524,7 @@ class Judge:
             is_other_view = not is_same_machine and before != caller
             is_different = {
                 Lack.PROGRAM: way.has_callers_programs or not is_same_machine,
-                Lack.FILE: not worker.lease and (is_served or way is not Way.PLAIN),
+                Lack.FILE: worker.is_trusted and (is_served or way is not Way.PLAIN),
                 Lack.CALLER: is_served or way is Way.PLAIN or not had_trace,
                 Lack.HOME: way is Way.PLAIN if before == caller else is_home,
                 Lack.CALLERS_FILE: has_new_view or is_home,

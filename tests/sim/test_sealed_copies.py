@@ -109,7 +109,7 @@ def test_exactly_one_run_counts_whatever_fails_during_a_copy(seed):
         ((state, run_key),) = ends
         assert state is State.DONE and world.judge.lives[run_key].fate in ("0", "died")
         record = world.node("a").queue.records[key]
-        if key not in world.judge.interrupted:
+        if key not in world.judge.interrupted | world.judge.split:
             assert world.judge.outcomes[key] == (state, run_key)
         assert record.winner == run_key or not record.is_raced
 
