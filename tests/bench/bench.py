@@ -37,6 +37,7 @@ from tests.bench import (
     library,
     pieces,
     pools,
+    real_jobs,
     views,
     work,
 )
@@ -555,6 +556,7 @@ def main():
         "builds",
         "classroom",
         "pieces",
+        "real_jobs",
     ]
     choices = [[], *BENCHES, *work.WORKS, *long_ones]
     parser.add_argument("names", nargs="*", choices=choices, default=[])
@@ -592,6 +594,7 @@ def main():
         builds,
         classroom,
         pieces,
+        real_jobs,
     ):
         if module.__name__.rpartition(".")[2] in names:
             print()
