@@ -25,11 +25,13 @@ PATHS += sorted(CHECKOUT.glob("docs/**/*.md"))
 PAGES = {str(p.relative_to(CHECKOUT)): p.read_text(encoding="utf-8") for p in PATHS}
 README_LINES_MAX = 150
 GUIDE_WORDS_MAX = 3000  # twenty minutes
-DEVELOPERS_PAGES = "docs/developers/contributing.md", "docs/developers/internals.md"
+CONTRIBUTING = "docs/developers/contributing.md"
+INDEXES = "README.md", "docs/reference/README.md", "docs/developers/internals.md"
+DEVELOPERS_PAGES = [page for page in PAGES if page.startswith("docs/developers/")]
 FUNCTIONS_SHOWN = {
     "docs/reference/install.md": ["leoronic_run"],  # where the functions are explained
     "docs/upgrading.md": ["leoronic_stop"],  # typed in version 1.0
-    "docs/developers/contributing.md": ["leoronic_count"] * 3,  # source code
+    "docs/developers/changes.md": ["leoronic_count"] * 3,  # source code
 }
 EXAMPLE_FILES = {"commands/tasks/count.py", "leoronic.py", "re.py", "train.py"}
 
@@ -38,13 +40,14 @@ def first_cells(page):
     return re.findall(r"^\| `?([^|`]+?)`? \|", PAGES[page], re.MULTILINE)
 
 
-def test_the_readme_is_short_and_with_the_index_lists_every_page():
-    readme = PAGES["README.md"]
-    assert readme.count("\n") <= README_LINES_MAX
-    lists = readme + PAGES["docs/reference/README.md"].replace(
-        "](", "](docs/reference/"
-    )
-    assert [page for page in PAGES if "(%s)" % page not in lists] == ["README.md"]
+def test_the_readme_is_short_and_with_the_indexes_lists_every_page():
+    assert PAGES["README.md"].count("\n") <= README_LINES_MAX
+    listed = {
+        os.path.normpath(os.path.join(os.path.dirname(index), path))
+        for index in INDEXES
+        for path in re.findall(r"\]\(([\w./-]+)\)", PAGES[index])
+    }
+    assert set(PAGES) - listed == {"README.md"}
 
 
 def test_the_guide_is_short_and_each_section_begins_with_something_to_type():
@@ -84,7 +87,7 @@ def test_every_page_that_the_program_names_exists():
 
 
 def test_the_protocol_table_has_all_kinds_of_frames():
-    (listing,) = fenced("protocol", PAGES["docs/developers/internals.md"])
+    (listing,) = fenced("protocol", PAGES["docs/developers/links.md"])
     shown = re.findall(r"^ ?(\d+)  ([A-Z]+) ", listing, re.MULTILINE)
     assert shown == [(str(n), kind) for n, kind in enumerate(wire.KINDS)]
 
@@ -167,20 +170,38 @@ def test_every_python_file_that_is_mentioned_exists():
     assert {pair for pair in missing if pair[1] not in EXAMPLE_FILES} == set()
 
 
-def test_contributing_lists_every_folder_in_two_screens():
-    opening = (
-        PAGES["docs/developers/contributing.md"].partition("## Recipes")[0].splitlines()
-    )
-    assert len(opening) <= 2 * 24 and max(map(len, opening)) <= 80
-    (tree,) = fenced("tree", "\n".join(opening) + "\n")
+def test_contributing_begins_with_ten_files_and_a_diagram_in_two_screens():
+    opening = PAGES[CONTRIBUTING].partition("## The layers")[0]
+    assert opening.count("\n") <= 2 * 24
+    files = re.findall(r"(?m)^\d+\. `(.*?)`: ", opening)
+    assert len(files) == 10 and all((CHECKOUT / name).is_file() for name in files)
+    (diagram,) = fenced("text", opening)
+    assert max(map(len, diagram.splitlines())) <= 80
+
+
+def test_contributing_lists_every_folder():
+    (tree,) = fenced("tree", PAGES[CONTRIBUTING])
+    assert max(map(len, tree.splitlines())) <= 80
     packages = [p.parent for p in CHECKOUT.glob("[a-z]*/**/__init__.py")]
-    folders = {
-        path.name
-        for path in [*packages, *CHECKOUT.glob("tests/[a-z]*/")]
-        if path.is_dir()
-    }
+    folders = {p.name for p in packages if CHECKOUT / "tests" not in p.parents}
     folders.remove("snakemake_executor_plugin_leoronic")  # It is named under python/.
-    assert set(re.findall(r"(\w+)/", tree)) == folders | {"docs", "packaging"}
+    folders |= {"docs", "packaging", "python"}  # These are no packages.
+    assert set(re.findall(r"(\w+)/", tree)) == folders
+
+
+def test_the_page_on_tests_lists_every_folder():
+    folders = [*CHECKOUT.glob("tests/[a-z]*"), *CHECKOUT.glob("tests/support/[a-z]*")]
+    names = [str(p.relative_to(CHECKOUT / "tests")) for p in folders if p.is_dir()]
+    assert [name for name in names if f"`{name}/" not in PAGES["tests/README.md"]] == []
+
+
+def test_each_term_of_the_source_is_used_in_the_file_that_defines_it():
+    page = "docs/developers/terms.md"
+    rows = re.findall(r"(?m)^\| (.*?) \| .* \| `(.*)` \|$", PAGES[page])
+    assert ["term", *dict(rows)] == first_cells(page)
+    for term, name in rows:
+        pattern = r"(?i)\b" + term.replace(" ", r"[\s_]?")  # also as in a class's name
+        assert re.search(pattern, (CHECKOUT / name).read_text("utf-8")), (term, name)
 
 
 def test_nothing_cites_a_document_that_readers_do_not_have():

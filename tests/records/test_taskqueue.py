@@ -100,7 +100,7 @@ def walk(rng):
 
 @pytest.mark.medium
 def test_the_lifecycle_in_the_manual_shows_exactly_the_possible_transitions():
-    text = (CHECKOUT / "docs/developers/internals.md").read_text("utf-8")
+    text = (CHECKOUT / "docs/developers/queue.md").read_text("utf-8")
     (drawing,) = re.findall(r"^```lifecycle\n(.*?)^```$", text, re.M | re.S)
     observed = {step for seed in range(1500) for step in walk(random.Random(seed))}
     assert observed == set(drawn_arrows(drawing))

@@ -37,7 +37,7 @@ HANDSHAKE_S = 3.0  # the timeout of a handshake
 PEER_TIMEOUT_S = 6.0  # a little more than TCP_USER_TIMEOUT
 ASK_S = 2.0  # between the discovery broadcasts of a detached ghost
 # Which frames may be lost (L), duplicated (D) or reordered (R) when a link breaks.
-PROTOCOL = Path(__file__).parents[2] / "docs/developers/internals.md"
+PROTOCOL = Path(__file__).parents[2] / "docs/developers/links.md"
 ROW = r"(?m)^ ?\d+  (\w+) +\w+ +\w+ +([LDR]+) "
 MAY = dict(re.findall(ROW, PROTOCOL.read_text(encoding="utf-8")))
 
