@@ -2,26 +2,27 @@
 
 Pure (D6); base.py explains how a role drives it.
 
-    queue       all tasks, and how copies of them merge        taskqueue.py
-    members     who is present, who leads, who is gone         membership.py
-    replicas    what each peer lacks                           replication.py
-    disk        what the disk lacks                            persistence.py
-    scheduler   which task goes where                          scheduler.py
-    dead ends   which tasks wait in vain                       unrunnable.py
-    halted      which tasks a failure cancels                  halting.py
-    races       which running tasks get a second copy          racing.py
-    executor    what this process offers, and what it runs     worker.py
-    stock       the contents in this node's store              local_contents.py
-    inventory   which node has which large content             inventory.py
-    placement   where large contents are copied                placement.py
-    safety      when a request is acknowledged                 acknowledging.py
-    deliveries  which results are brought home                 due_results.py
-    readers     which outputs commands have yet to print       awaited_outputs.py
-    ghosts      those that work through this comrade           clairvoyance.py
+    queue           all tasks, and how copies of them merge        taskqueue.py
+    members         who is present, who leads, who is gone         membership.py
+    replicas        what each peer lacks                           replication.py
+    disk            what the disk lacks                            persistence.py
+    scheduler       which task goes where                          scheduler.py
+    _unrunnable     which tasks no machine can run                 unrunnable.py
+    _halted         which tasks a failure cancels                  halting.py
+    _races          which running tasks get a second copy          racing.py
+    executor        what this process offers, and what it runs     worker.py
+    local_contents  the contents in this node's store              local_contents.py
+    inventory       which node has which large content             inventory.py
+    placement       where large contents are copied                placement.py
+    safety          when a request is acknowledged                 acknowledging.py
+    deliveries      which results are brought home                 due_results.py
+    readers         which outputs commands have yet to print       awaited_outputs.py
+    ghosts          the ghosts that work through this comrade      clairvoyance.py
 
 Every change of a record passes through `_on_change`, which tells the parts. `_turn`
-then acts in an order that matters: this node's runs are refuted or stopped, a leader
-decides, its grants to this node start, records are sent, then facts.
+then acts in an order that matters. First this node's runs are refuted or stopped. Then,
+if this node leads, it grants tasks and starts those that it granted to itself. Finally
+it sends records, and after them its membership facts.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ FORGET = 200  # finished tasks purged in one turn
 
 
 class Core(Node):
-    """One comrade's view of the cluster, and its decisions."""
+    """One comrade's knowledge of the cluster, and its decisions."""
 
     def __init__(self, me: Identity, search: Matcher) -> None:
         super().__init__(me)
@@ -78,7 +79,8 @@ class Core(Node):
         self.replicas.is_durable = self.members.is_durable
         self.replicas.stores_in_memory = not self.members.is_durable(me.node_id)
         self.scheduler = Scheduler(queue, search, inventory)
-        self.chains, self.inputs = self.scheduler.chains, self.scheduler.inputs
+        self.chains = self.scheduler.chains
+        self.inputs = self.scheduler.inputs
         self.inputs.unneeded_listeners.append(self._on_unneeded)
         self.scheduler.traces.on_demand = self._on_trace_demand
         self.safety = Acknowledger(
@@ -92,7 +94,7 @@ class Core(Node):
         self.placement = Placement(self.scheduler, self._dispatch, self)
         self._clairvoyance = Clairvoyance(self, self.members, self.scheduler)
         self.ghosts = self._clairvoyance.ghosts
-        self._dead_ends = UnrunnableTasks(self.scheduler, self.members, self)
+        self._unrunnable = UnrunnableTasks(self.scheduler, self.members, self)
         self._halted = HaltedJobs(queue)
         self.adder = Adder(queue, self.disk, me.writer, me.name, self)
         self._releases = Releases(self.pausing, self.scheduler, self)
@@ -136,7 +138,8 @@ class Core(Node):
     def is_waiting(self) -> bool:
         """Return whether a comrade may yet report runs, so that nothing is granted.
 
-        A linked one has reported once its copy was equal, any other once it is heard.
+        A linked comrade has reported once its queue has been equal to this one. Any
+        other has reported once it is in the component.
         """
         boxes = self.replicas.boxes
         heard = self.members.component
@@ -166,8 +169,9 @@ class Core(Node):
 
     def _turn(self) -> None:
         for peer in self.members.tick(self.replicas.root_for):
-            self.close(peer, "stubborn")  # It withholds its promise, blocking all.
-        self._look_around()
+            # It withholds its promise, which blocks grants.
+            self.close(peer, "stubborn")
+        self._sync_membership()
         self._count_down()
         self._store_speeds()
         if self.scheduler.scan():
@@ -229,7 +233,10 @@ class Core(Node):
             self.disk.note(COUNTDOWNS, entry)
 
     def _store_speeds(self) -> None:
-        """Store them with the last task's end, so that an idle node writes nothing."""
+        """Store the nodes' speeds once no task is left, or when this node stops.
+
+        That coincides with the last task's end, so an idle node writes nothing.
+        """
         scheduler = self.scheduler
         is_busy = scheduler.ready or self.queue.counts[State.RUNNING]
         if self.executor.is_stopping or not is_busy:
@@ -238,9 +245,10 @@ class Core(Node):
                 self.disk.note(SPEEDS, entry)
 
     def _lead(self) -> None:
+        """Make a leader's decisions for this turn."""
         members = self.members
         if self.scheduler.unfinished:
-            self._dead_ends.close()
+            self._unrunnable.close()
         if self._halted.cancel_some():
             self.turn_by(self.now)
             return
@@ -253,7 +261,7 @@ class Core(Node):
         if self.now >= self._forget_at:
             self._purge_excess()
 
-    def _look_around(self) -> None:
+    def _sync_membership(self) -> None:
         """Gossip this node's offer, and tell the scheduler who is present."""
         if self.scheduler.wanted or self.scheduler.ready:
             self.executor.check(self.scheduler.wanted)
@@ -361,9 +369,9 @@ class Core(Node):
     def _need_of(self, peer: str, record: Record) -> SendUrgency:
         """Return when a peer needs a change.
 
-        The leader and the task's workers wait for it. The recorder is the one peer that
-        has to know of a run before it starts here (D2), and that keeps a second copy of
-        its end. A clairvoyant stands for its ghosts.
+        The leader and the task's workers need it at once. The *recorder* is the one
+        peer that has to know of a run before it starts here (D2), and that keeps a
+        second copy of its end. A clairvoyant counts as the worker of its ghosts' runs.
         """
         members = self.members
         links = self.members.links
@@ -388,11 +396,15 @@ class Core(Node):
         return min([box.peer for box in keepers] or self.members.links)
 
     def _is_bystander(self, node_id: str, record: Record) -> bool:
-        """Return whether another comrade follows a task's job, and more is to come."""
+        """Return whether a node is in no hurry to hear of a task's changes.
+
+        That is so if the task's caller is at another comrade, and more tasks of its job
+        are waiting.
+        """
         caller = self.scheduler.caller_of(record) if record.runs else None
         if caller is None or self.members.place_of(caller.node_id) == node_id:
             return False
-        return bool(record.label) and self.scheduler.lines.waiting(record) > 0
+        return bool(record.label) and self.scheduler.groups.waiting(record) > 0
 
     # --- requests of users ------------------------------------------------------------
 
@@ -439,10 +451,10 @@ class Core(Node):
         self.safety.secure_changed(callback or (lambda acked: None), keys)
 
     def cancel_in_ranges(self, keys: Iterable[str]) -> list[str]:
-        """Have their workers delete those of some tasks that are in ranges.
+        """Cancel those of the given tasks that are in ranges, and return their keys.
 
-        A range reports its ends together, so only its worker knows which of them have
-        finished. Returns their keys.
+        A range reports its ends together, so only its worker knows which tasks have
+        finished. The worker deletes the others.
         """
         cancelled = []
         for record in filter(None, map(self.queue.records.live.get, keys)):
@@ -520,7 +532,10 @@ class Core(Node):
         return needed
 
     def surplus_among(self, digests: set[str]) -> set[str]:
-        """Return the copies to which the bound applies, on any node. This is a scan."""
+        """Return the digests that count towards the limit on kept copies.
+
+        The answer is valid for any node. This is a scan.
+        """
         if self.adder.is_adding or self.is_waiting():  # The queue is incomplete.
             return set()
         return digests.difference(self.needed_contents(), self.unbounded.uses)

@@ -6,9 +6,9 @@ They would if all of these hold for each of them:
 2. It waits for no other task, whose needs and results are not known yet.
 3. The table of rules lets another machine run it while this one is away. That machine
    takes tasks, and is permanent.
-4. If it was added here, it may need files or programs that its line does not name. So a
-   task of its job has already succeeded in each way in which it may run, and none has
-   needed more than was sent or traced. Programs load other parts for other types of
+4. If it was added here, it may need files or programs that its command does not name.
+   So a task of its job has already succeeded in each way in which it may run, and none
+   has needed more than was sent or traced. Programs load other parts for other types of
    files, so that task's value had the same extension. It may also be repeated, since a
    run that is waiting for one of this machine's files becomes void.
 5. No ghost of this machine may run it: that would lose the trace with its link.
@@ -109,7 +109,7 @@ class _ContextWithout:
 
 
 class _Precedents:
-    """How the finished tasks of one job have succeeded."""
+    """The ways, nodes and file types with which one job's tasks have succeeded."""
 
     def __init__(self) -> None:
         self._examined: set[str] = set()
@@ -118,9 +118,8 @@ class _Precedents:
         self.counts: Counter[str] = Counter()  # of the types
         # A way, a worker's name and the trace that was enough -> the types.
         self._successes: dict[tuple[Way, str, Content], set[str]] = {}
-        self._extended: dict[
-            Content, Content
-        ] = {}  # a trace -> the one that it includes
+        # A trace -> the earlier trace that it includes.
+        self._extended: dict[Content, Content] = {}
         self._has_missed = False  # a plain workspace was not enough for one of them
 
     def type_of(self, record: Record) -> str:
@@ -151,7 +150,8 @@ class _Precedents:
         self._has_missed |= bool(run.evidence.missed)
         trace = detail.get("trace", NO_CONTENT)
         if "traced" in detail:
-            self._extended[detail["traced"]], trace = trace, detail["traced"]
+            self._extended[detail["traced"]] = trace
+            trace = detail["traced"]
         is_enough = way is Way.PLAIN or "traced" in detail or "covered" in detail
         if run.is_good and is_enough and "untraced" not in detail:
             # A full view is the same on every machine.
@@ -189,16 +189,19 @@ class _Precedents:
 
 
 class Departure:
-    """Answers repeatedly for the machine of a writer: this comrade or its ghost."""
+    """Decides whether the machine of this comrade, or of its ghost, may be off.
+
+    `writer` names that node. One object is asked repeatedly, and caches what it learns.
+    """
 
     def __init__(self, core: Core, writer: str) -> None:
         self._core = core
         self._writer = writer
         self._staying: dict[str, Worker] = {}  # by writer
         self._keepers: set[str] = set()  # the comrades among them
-        self._in_memory = False  # those have no durable storage
-        self.relies_on_memory = False  # in the last answer
-        self.why = ""  # the machine must stay on, in the last answer
+        self._in_memory = False  # The keepers have no durable storage.
+        self.relies_on_memory = False  # The last answer depends on such nodes.
+        self.why = ""  # why the machine must stay on, by the last answer
         # The tasks that a keeper has. Their later changes may still be on the way.
         self._copied: set[str] = set()
         self._precedents: dict[str, _Precedents] = {}  # by label
@@ -214,7 +217,7 @@ class Departure:
         return precedents.learn(self._core, label)
 
     def _answer(self, unfinished: Iterable[Record]) -> _Decision:
-        self._look_around()
+        self._find_keepers()
         self.relies_on_memory = self._in_memory
         if not self._keepers:
             return _NO_KEEPER if self._staying else _Decision(PowerOffAnswer.ALONE)
@@ -237,7 +240,7 @@ class Departure:
             answers.insert(0, _Decision(PowerOffAnswer.NOT_YET, why))
         return _worst(answers)
 
-    def _look_around(self) -> None:
+    def _find_keepers(self) -> None:
         workers = self._core.scheduler.workers
         own = workers.get(self._writer)
         self._staying = {
@@ -302,7 +305,7 @@ class Departure:
             return _UNTRACED if self._fitting(scheduler, record) else _ONLY_HERE
         self.relies_on_memory |= not any(p.worker.has_durable_storage for p in fitting)
         if (
-            record.line is None
+            record.group_shape is None
             and record.state is State.WAITING
             and not record.living()
         ):
@@ -360,7 +363,10 @@ def _needs_caller(scheduler: Scheduler, record: Record) -> bool:
 
 
 def _loses_packages(pairing: Pairing) -> bool:
-    """Without a trace, a Python task tries the node's packages, and may well fail."""
+    """Return whether a Python task would lose its caller's packages.
+
+    Without a trace, a Python task tries the node's packages, and may well fail.
+    """
     submitter = pairing.remote_submitter
     needs_packages = submitter is not None and submitter.runs_clients_python
     is_cut_off = needs_packages and pairing.choice is CALLER_IS_AWAY
@@ -383,9 +389,9 @@ def _share_machine(one: Worker, other: Worker) -> bool:
 
 
 def _kind_of(record: Record) -> object:
-    """Return what is equal for tasks that the same workers could run."""
+    """Return a key that is equal for tasks which the same workers could run."""
     needs = record.needs
-    asks: object = record.line
+    asks: object = record.group_shape
     if record.state is State.RUNNING:
         is_usual = len(record.runs) == 1 and not needs.worker_conditions
         asks = (asks_of(record), needs.submitter) if is_usual else record.key

@@ -11,7 +11,8 @@ from records.needs import NO_NEEDS, File, Needs
 from records.submitter import Submitter
 
 SHOWN_CHARS = 16  # the longest generated id
-# The work in a range of tasks, and when it is late; see cluster/scheduling/ranges.py.
+# The seconds of work in a range of tasks, and the multiple of that after which the
+# range is late; see cluster/scheduling/ranges.py.
 RANGE_S, LATE = 0.25, 2
 LOSSES_ALONE = 2  # after this many lost attempts a task gets a node to itself
 SMALL_BYTES = 65536  # a content up to this size is copied to every comrade at once
@@ -100,10 +101,10 @@ class Detail(TypedDict, total=False):
 
     node: str  # the name of its worker
     at: float
-    why: str  # why it was handed back
+    why: str  # why its worker handed it back
     original: str  # from the grant of a second copy: the key of the first run
     sealed: bool  # from that grant: the copy may affect nothing but its own results
-    breach: bool  # it could not run in that way, so its job gets no further copies
+    breach: bool  # this sealed copy became void, so its job gets no further copies
     printed: bool  # some of its output is in a pipe or a file, so no copy replaces it
     inherits: int  # from the grant: how many results of earlier tasks it receives
     leads: float  # from the grant of a range's first run: the seconds of work in it
@@ -120,20 +121,20 @@ class Detail(TypedDict, total=False):
     cpu: float  # seconds of processor time
     peak: int  # bytes of memory
     oom: bool  # it ran out of memory, and was handed back to be repeated alone
-    # From the grant; see ways.py.
+    # The next four fields come from the grant. `way` is the value of a Way (ways.py).
     way: str
     caller: str  # the node id of the submitter, if it was connected
-    trace: Content  # the job's
-    safety: bool  # the job is worth a trace
+    trace: Content  # the job's trace at the time of the grant
+    safety: bool  # the job should be prepared for its caller's absence
     traced: Content  # the trace that was made after this run
     generation: int  # of that trace: 1 for the job's first
     waited: float  # seconds of `took` in which it waited for the caller's files
-    cold: bool  # only in runs of format 4; `waited` says more
+    cold: bool  # only in runs of format 4; later formats have `waited` instead
     untraced: bool  # its view has served data files that are not in the job's trace
     covered: bool  # the trace of its grant has all that its view has served
-    whole: tuple[str, ...]  # if it read inputs in parts: those of which it read most
-    build: str  # a program of which it had another build than the submitter's
-    # See Evidence, through which these are read.
+    whole: tuple[str, ...]  # digests of inputs that it read in parts, but almost fully
+    build: str  # a program whose build on its worker differed from the submitter's
+    # The remaining fields are described in Evidence, and are read through it.
     lack: str
     void: str
     missed: str
@@ -151,7 +152,7 @@ def is_untrusted(detail: Detail) -> bool:
 class Evidence(NamedTuple):
     """Why a run is void, or its failure suspect; see verdicts.py.
 
-    A Detail has those of these fields that are set.
+    Only the fields that are not empty are stored in the run's Detail.
     """
 
     lack: str = ""  # the program that it lacked
@@ -159,20 +160,23 @@ class Evidence(NamedTuple):
     missed: str = ""  # the path that it needed, and had not been sent
     beyond: bool = False  # it needed more than the trace, while the submitter was away
     awaits: str = ""  # FILES or PROGRAMS, if it needed those of the absent submitter
-    sign: str = ""  # what its machine has that may have made it fail
+    sign: str = ""  # what is different about its machine, and may have made it fail
     blame: str = ""  # what the job is to avoid: a node's lasting id, a system, or a way
 
     @property
     def reason(self) -> str:
         """Why the run is void, as a clause; '' if it is not."""
-        return self.void or (self.lack and f"it lacks {self.lack}")
+        if self.void:
+            return self.void
+        return f"it lacks {self.lack}" if self.lack else ""
 
     def stored(self) -> dict[str, object]:
         """Return it as fields of a Detail."""
         return {name: value for name, value in self._asdict().items() if value}
 
 
-NO_EVIDENCE, _EVIDENCE_NAMES = Evidence(), frozenset(Evidence._fields)
+NO_EVIDENCE = Evidence()
+_EVIDENCE_NAMES = frozenset(Evidence._fields)
 
 
 def evidence_in(detail: Detail) -> Evidence:
@@ -267,31 +271,35 @@ class Checking(IntEnum):
 
 
 class Restrictions(NamedTuple):
-    """What the runs of its job mean for a waiting task; see verdicts.py."""
+    """The limits that earlier runs put on where a waiting task may run.
 
-    avoided: frozenset[str] = frozenset()  # blames
-    doubted: frozenset[str] = frozenset()  # blames that wait for a check
+    verdicts.py derives them. A *blame* is a string that names something to avoid: a
+    node's lasting id, a system, or a way of running.
+    """
+
+    avoided: frozenset[str] = frozenset()  # the blames that its job avoids
+    doubted: frozenset[str] = frozenset()  # the blames that are avoided until a check
     check: Checking = Checking.NONE
     # These follow from the task's own record.
-    has_missed: bool = False
-    is_beyond_trace: bool = False
-    awaits: frozenset[str] = frozenset()  # see Detail
-    is_released: bool = False
+    has_missed: bool = False  # a run needed a file that was not sent
+    is_beyond_trace: bool = False  # a run needed more than the job's trace
+    awaits: frozenset[str] = frozenset()  # FILES or PROGRAMS of the absent submitter
+    is_released: bool = False  # it need not wait for its submitter's programs
 
 
 UNRESTRICTED = Restrictions()
 
 
 class Shape(NamedTuple):
-    """What a waiting task asks of a worker. Tasks of one shape wait in one line."""
+    """What a waiting task asks of a worker. Each shape has one WaitingGroup."""
 
-    party: str  # see waiting_groups.py
-    learned_memory: int  # see peaks.py
-    asks: tuple[object, ...]  # see eligibility.asks_of
-    is_alone: bool
+    owner: str  # see waiting_groups.owner_for_turns
+    learned_memory: int  # the memory that it is expected to use; see peaks.py
+    asks: tuple[object, ...]  # the fields of Needs that rules read; see `asks_of`
+    is_alone: bool  # it gets a node to itself
     is_foreign: bool  # it is in the share of another side of a partition
     is_bulky: bool  # it has large inputs, and runs only where they are
-    demands: Submitter | None
+    demands: Submitter | None  # the relevant fields of its Submitter; see `demands_of`
     restrictions: Restrictions
 
 
@@ -305,7 +313,7 @@ class Record:
     __slots__ = (
         "key order adder added name label origin home command needs value "
         "account deleted given_up upheld brought undelivered lost_attempt winner runs "
-        "released cancelled state digest text same line"
+        "released cancelled state digest text same group_shape"
     ).split()
 
     def __init__(self, key: str = "", order: int = 0) -> None:
@@ -319,7 +327,7 @@ class Record:
         self.label = NO_LABEL
         self.home = NO_HOME
         self.needs = NO_NEEDS
-        # These only ever grow.
+        # These fields only ever increase, so merging two copies takes the maximum.
         self.deleted = False
         self.cancelled = False  # its worker deletes it, unless it has already finished
         self.given_up = ""  # why the leader gave up on it
@@ -327,16 +335,18 @@ class Record:
         self.released = False  # it does not wait for its submitter's programs
         self.brought = ""  # set once its results are delivered: HOME, or a remark
         self.undelivered = ""  # why delivery failed; ignored once `brought` is set
-        # Only with second copies; see `is_reserve` and `telling_run`.
-        self.lost_attempt = 0  # the last one whose original was lost, or gave up
-        self.winner = ""  # the key of the success that its home has taken
+        # These two are set only for tasks with second copies of a run; see `is_reserve`
+        # and `telling_run`.
+        self.lost_attempt = 0  # the last attempt whose original run was lost or gave up
+        self.winner = ""  # the key of the successful run that its home has taken
         self.runs: dict[str, Run] = NO_RUNS
         # Local to this copy; never stored or sent.
         self.state = State.WAITING
         self.digest = 0  # the hash of its JSON text
         self.text = ""  # that text, cached while it runs and is sent often
-        self.same: Sequence[str] = ()  # the keys of all tasks with its own id
-        self.line: Shape | None = None  # the scheduler's line in which it waits
+        self.same: Sequence[str] = ()  # the keys of all tasks that have the same `name`
+        # The key of its WaitingGroup in the scheduler; None if it is in no group.
+        self.group_shape: Shape | None = None
 
     def __lt__(self, other: Record) -> bool:
         return (self.order, self.key) < (other.order, other.key)
@@ -505,7 +515,10 @@ class Record:
 
 
 def derive(record: Record) -> State:
-    """Compute a task's state: deleted, else done, else failed, else running."""
+    """Compute a task's state from its record.
+
+    The first that applies wins: deleted, done, failed, running, waiting.
+    """
     if record.deleted:
         return State.DELETED
     state = State.WAITING

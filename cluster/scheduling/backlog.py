@@ -1,8 +1,8 @@
-"""The waiting tasks, sorted into lines, and the conditions that hold them back.
+"""The waiting tasks, sorted into groups, and the conditions that hold them back.
 
 Pure (D6). Every comrade keeps this index, so that any of them can take over as leader.
 
-A task is in no line (waiting_groups.py) before its start time, while one of its
+A task is in no group (waiting_groups.py) before its start time, while one of its
 conditions is false, or while no node that is present has one of its large inputs. It is
 placed again when that may have changed. A condition on another task always refers to
 that task's newest try.
@@ -30,7 +30,7 @@ from cluster.scheduling.verdicts import Verdicts
 from cluster.scheduling.waiting_groups import (
     WaitingGroups,
     insert_by_age,
-    party_of,
+    owner_for_turns,
     remove_by_age,
 )
 from conditions import Condition, ConditionKind
@@ -42,13 +42,13 @@ from taskqueue import Queue
 if TYPE_CHECKING:
     from cluster.scheduling.countdowns import Countdowns
 
-SCAN = 500  # tasks examined in one turn, or in one line for one worker
+SCAN = 500  # tasks examined in one turn, or in one group for one worker
 
 # Searches a command for a regex. It raises TimeoutError if that takes too long, and
 # BlockingIOError if searches have used up this turn's time.
 Matcher = Callable[[str, str], bool]
 
-_shared_shape = lru_cache(maxsize=256)(Shape)  # one object for all tasks of a line
+_shared_shape = lru_cache(maxsize=256)(Shape)  # one object for all tasks of a group
 
 
 def waits_for(condition: Condition, newest: Record | None) -> bool:
@@ -83,7 +83,7 @@ class Backlog:
         self.requirements: Counter[str] = Counter()  # of the unfinished tasks
         self.workers: dict[str, Worker] = {}  # those that are present, by writer
         self.unfinished: deque[Record] = deque()  # by age
-        self.lines = WaitingGroups()
+        self.groups = WaitingGroups()
         self.peaks = Peaks()
         self.programs = JobPrograms()
         self.countdowns: Countdowns | None = None  # until a task has --at
@@ -92,7 +92,7 @@ class Backlog:
         self._awaited: dict[Condition, set[str]] = {}  # `queue:` conditions
         self.starved: dict[str, set[str]] = {}  # digests that no present node has
         self.searches: dict[Condition, ConditionSearch] = {}
-        self._held: set[str] = set()  # the conditions that hold on some worker
+        self._held: set[str] = set()  # the `worker:` conditions that hold somewhere
         self._unplaced: deque[Record] = deque()  # to be placed in later turns
         # The ids of the comrades on this side of a partition, and on other sides.
         self._here: set[str] = set()
@@ -104,12 +104,12 @@ class Backlog:
     # --- following the queue and the nodes --------------------------------------------
 
     def follow(self, record: Record, old: State | None, new: State | None) -> None:
-        """Update the lines after one change of the queue."""
+        """Update the groups after one change of the queue."""
         self.chains.on_change(record, old, new)
         self.inputs.on_change(record, old, new)
         self.traces.on_change(record, old, new)
         self.verdicts.on_change(record, is_gone=new is None)
-        self.lines.on_change(record, old, new)
+        self.groups.on_change(record, old, new)
         self.programs.learn(record)
         if new is None and record.label not in self.queue.labels:
             self.programs.forget(record.label)
@@ -158,7 +158,7 @@ class Backlog:
                     del self.requirements[text]
 
     def _on_verdict(self, record: Record, keys: list[str] | None) -> None:
-        """Place again some tasks of a job, or all of them."""
+        """Place again the tasks with these keys, or for None the task's whole job."""
         tasks = self.queue.labels.get(record.label, ()) if keys is None else keys
         self.place_later(tasks)
 
@@ -192,7 +192,7 @@ class Backlog:
     def share(self, here: set[str], apart: set[str]) -> None:
         """Learn which comrades are on this side of a partition, and which are not."""
         if apart != self._apart or (apart and here != self._here):
-            self._unplaced.extend(task for task in self.unfinished if task.line)
+            self._unplaced.extend(task for task in self.unfinished if task.group_shape)
         self._here = here
         self._apart = apart
 
@@ -207,21 +207,21 @@ class Backlog:
         owner = max([*self._here, *self._apart], key=lambda node: hash64(node + key))
         return owner in self._apart
 
-    # --- lines ------------------------------------------------------------------------
+    # --- groups -----------------------------------------------------------------------
 
     def is_available(self, digest: str) -> bool:
         """Return whether a node that is present has a large content."""
         return any(writer in self.workers for writer in self.inventory.holders(digest))
 
     def place(self, record: Record) -> None:
-        """Put a waiting task in its line, or in none while it cannot run anywhere."""
+        """Put a waiting task in its group, or in none while it cannot run anywhere."""
         needs = record.needs
         if self.held_s(record) is not None or not self.is_unblocked(record):
-            self.lines.move(record, None)
+            self.groups.move(record, None)
             return
         self.inputs.inherit(record)
         if record.runs and record.living():  # It has its place in a range.
-            self.lines.move(record, None)
+            self.groups.move(record, None)
             return
         large = self.inputs.bulky.get(record.key, ())
         for file in large:
@@ -229,7 +229,7 @@ class Backlog:
                 self._starve(record, file.digest)
                 return
         shape = _shared_shape(
-            party=party_of(record),
+            owner=owner_for_turns(record),
             learned_memory=size_class(self.peaks.learned(record)),
             asks=asks_of(record),
             is_alone=record.is_alone(),
@@ -238,7 +238,7 @@ class Backlog:
             demands=demands_of(needs.submitter),
             restrictions=self.verdicts.restrictions(record),
         )
-        self.lines.move(record, shape)
+        self.groups.move(record, shape)
 
     def held_s(self, record: Record) -> float | None:
         """Return how long --at still holds a task back; None if it does not."""
@@ -249,26 +249,32 @@ class Backlog:
     @property
     def ready(self) -> bool:
         """Whether any task waits for nothing but a worker."""
-        return bool(self.lines.parties)
+        return bool(self.groups.by_owner)
 
-    def next_in_line(self) -> Iterator[Record]:
-        """Yield the first task of each line, best first."""
-        return (line.first for line in self.lines.in_turn())
+    def first_of_each_group(self) -> Iterator[Record]:
+        """Yield the first task of each group, best first."""
+        return (group.first for group in self.groups.in_turn())
 
     def _starve(self, record: Record, digest: str) -> None:
         self.starved.setdefault(digest, set()).add(record.key)
-        self.lines.move(record, None)
+        self.groups.move(record, None)
 
     def _reopen(self, condition: Condition, only: Iterable[str] | None = None) -> None:
-        """Place again the tasks that have a condition and are in no line, or some."""
+        """Place again the tasks that have a condition and are in no group.
+
+        With `only`, just the tasks with those keys are considered.
+        """
         keys = self.wanted.get(condition) or self._awaited.get(condition, set())
         if condition == conditions.IS_FIRST:
             only = [record.key for record in islice(self.unfinished, 1)]
         if only is not None:
             keys = keys.intersection(only)
         records = [self.queue.records.live[key] for key in keys]
-        records = [r for r in records if r.line is None and r.state is State.WAITING]
-        records.sort(key=attrgetter("order", "key"))  # So each is appended to its line.
+        records = [
+            r for r in records if r.group_shape is None and r.state is State.WAITING
+        ]
+        # In this order, each is simply appended to its group.
+        records.sort(key=attrgetter("order", "key"))
         self._unplaced.extend(records[SCAN:])
         for record in records[:SCAN]:
             self.place(record)
@@ -339,7 +345,7 @@ class Backlog:
 
     @property
     def is_settled(self) -> bool:
-        """Whether every waiting task is in the line where it belongs."""
+        """Whether every waiting task is in the group where it belongs."""
         return not self._unplaced
 
     def scan(self) -> bool:
@@ -349,7 +355,8 @@ class Backlog:
             record = self._unplaced.popleft()
             if live.get(record.key) is record and record.state is State.WAITING:
                 self.place(record)
-        if self._purged != self.queue.purged.changes:  # maybe of tasks never seen here
+        # A purge may cover tasks that were never seen here.
+        if self._purged != self.queue.purged.changes:
             self._purged = self.queue.purged.changes
             for condition in list(self._awaited):
                 self._reopen(condition)

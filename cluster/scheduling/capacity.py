@@ -13,13 +13,17 @@ from records.ways import disk_of_run
 
 
 class Runs(Dict[str, Record]):
-    """One worker's live runs, by key, with their tasks. One stands for each range."""
+    """One worker's live runs: run key -> task.
+
+    The runs of a range take the room of one, so the dict itself has only one of them.
+    `each` returns all.
+    """
 
     def __init__(self) -> None:
         super().__init__()
         self._ranges: dict[str, dict[str, Record]] = {}  # all runs, by their range
         self._range_of: dict[str, str] = {}
-        self.copies: dict[str, Record] = {}  # apart, because they give way to tasks
+        self.copies: dict[str, Record] = {}  # sealed copies, which give way to tasks
 
     def add(self, run_key: str, record: Record) -> bool:
         """Add or renew a run; return whether it takes further room."""
@@ -29,7 +33,8 @@ class Runs(Dict[str, Record]):
         self.copies.pop(run_key, None)
         first = self._range_of.setdefault(run_key, record.range_of(run_key))
         members = self._ranges.setdefault(first, {})
-        is_new, members[run_key] = not members, record
+        is_new = not members
+        members[run_key] = record
         if is_new or run_key in self:
             self[run_key] = record
         return is_new
@@ -48,20 +53,20 @@ class Runs(Dict[str, Record]):
         return True
 
     def length_at(self, run_key: str) -> int:
-        """Return how many runs one stands for."""
+        """Return how many runs are in the range of a run."""
         return len(self._ranges[self._range_of[run_key]])
 
     def each(self) -> list[tuple[str, Record]]:
-        """Return all runs, including those that another stands for."""
+        """Return all runs, including those behind others in a range, and copies."""
         return [
             x for runs in (*self._ranges.values(), self.copies) for x in runs.items()
         ]
 
 
 class RangeHistory(NamedTuple):
-    """What a worker has shown with one job; see ranges.py."""
+    """How many runs of one job a worker has finished, and how fast; see ranges.py."""
 
-    ended: int = 0  # runs, since the last mishap
+    ended: int = 0  # runs; a failure that may be the machine's fault halves this
     mean_s: float = 0.0
 
 
@@ -101,31 +106,45 @@ class Worker:
         self.fresh: set[str] = set()  # runs that `free_memory` does not reflect yet
         self.refused: dict[str, Refusal] = {}  # by task
         self.kept_for = ""  # the big task for which it is kept free
-        self.units_kept_for = ""  # the same for its counted resources alone
+        self.units_kept_for = ""  # the task for which its counted resources are kept
         self.outcomes: dict[str, JobOutcomes] = {}  # by job, the latest last
         self.range_histories: dict[str, RangeHistory] = {}  # by job, the latest last
         self.held: dict[str, float] = {}  # jobs left to other workers -> until when
-        # Lines in which it has no task's inputs -> the versions when that was found.
+        # The groups in which it has no task's inputs -> the versions of the groups and
+        # of the inventory when that was found.
         self.fruitless_scans: dict[Shape, tuple[int, int]] = {}
         self.know(facts, name)
 
     def know(self, facts: Facts, name: str) -> None:
         """Learn what it offers now, and its name as users see it."""
-        self.name, self.node_id = name, facts["id"]
+        self.name = name
+        self.node_id = facts["id"]
         self.clairvoyant = facts["at"]  # a writer; '' if it is a comrade
-        self.cores, self.memory = facts["cores"], facts["memory"]
-        self.free_memory, self.free_disk = facts["free_memory"], facts["free_disk"]
-        self.holds, self.awaits = frozenset(facts["holds"]), frozenset(facts["awaits"])
-        self.draining, self.paused = facts["draining"], facts["paused"]
-        self.stuck, self.is_stopping = facts["stuck"], facts["stopping"]
+        self.cores = facts["cores"]
+        self.memory = facts["memory"]
+        self.free_memory = facts["free_memory"]
+        self.free_disk = facts["free_disk"]
+        self.holds = frozenset(facts["holds"])
+        self.awaits = frozenset(facts["awaits"])
+        self.draining = facts["draining"]
+        self.paused = facts["paused"]
+        self.stuck = facts["stuck"]
+        self.is_stopping = facts["stopping"]
         self.meets = facts["meets"]
-        self.lasting_id, self.system = facts["lasting_id"], facts["system"]
-        self.viewless, self.site = facts["viewless"], facts["site"]
-        self.architecture, self.resources = facts["architecture"], facts["resources"]
-        self.fetching, self.fetched = facts["fetching"], facts["fetched"]
-        self.waits, self.resting = facts["waits"], facts["resting"]
-        self.processor, self.is_securing = facts["processor"], facts["securing"]
-        self.round_trip_s, self.rates = facts["round_trip"], facts["rates"]
+        self.lasting_id = facts["lasting_id"]
+        self.system = facts["system"]
+        self.viewless = facts["viewless"]
+        self.site = facts["site"]
+        self.architecture = facts["architecture"]
+        self.resources = facts["resources"]
+        self.fetching = facts["fetching"]
+        self.fetched = facts["fetched"]
+        self.waits = facts["waits"]
+        self.resting = facts["resting"]
+        self.processor = facts["processor"]
+        self.is_securing = facts["securing"]
+        self.round_trip_s = facts["round_trip"]
+        self.rates = facts["rates"]
         self.stays_s = node_properties.stays_s(facts)
         self.is_permanent = node_properties.is_permanent(facts)
         self.is_trusted = node_properties.is_trusted(facts)

@@ -50,7 +50,7 @@ class Urgency(IntEnum):
     """Why a content is copied; the smallest is the most urgent."""
 
     FEED = 0  # a worker is about to run a task that needs it
-    DUE = 1  # the same as SECOND, in a long job
+    DUE = 1  # only one comrade has it, and its job is long
     SECOND = 2  # only one comrade has it (D10)
     SPREAD = 3  # so that any single comrade could finish the queue
 
@@ -238,10 +238,16 @@ class CopyOrders:
                 and self._has_room(self._receiving.get(receiver, []), urgency)
                 for sender, receiver in route
             ):
-                how = urgency, route, is_direct
-                transfer = Transfer(source.writer, file.size, *how, travel=travel)
                 is_second = not target.clairvoyant and self._is_unsafe(file.digest)
-                transfer = transfer._replace(is_second=is_second)
+                transfer = Transfer(
+                    source=source.writer,
+                    size=file.size,
+                    urgency=urgency,
+                    route=route,
+                    is_direct=is_direct,
+                    is_second=is_second,
+                    travel=travel,
+                )
                 self._order(file.digest, target.writer, transfer)
                 return True
         return False
@@ -256,7 +262,9 @@ class CopyOrders:
             has_share = sum(t.is_second for t in link) >= SAFETY_SHARE * len(link)
             return urgency is Urgency.DUE and not has_share
         sizes = [t.travel.size for t in link if t.urgency <= urgency]
-        limits = OVERLAPS if self._scheduler.lines.count > LAST_TASKS else LAST_OVERLAPS
+        limits = (
+            OVERLAPS if self._scheduler.groups.count > LAST_TASKS else LAST_OVERLAPS
+        )
         return any(len(sizes) < count and sum(sizes) < size for count, size in limits)
 
     def _may_go_directly(self, size: int, source: Worker, target: Worker) -> bool:
@@ -308,10 +316,16 @@ class CopyOrders:
             if transfer.is_cancelled
             else self._scheduler.workers[transfer.source].node_id
         )
-        is_spare = transfer.urgency is not Urgency.FEED
-        how = is_spare, transfer.is_direct
-        order = Order(target, digest, transfer.size, source, *how)
-        self._dispatch(order._replace(base=transfer.travel.base))
+        order = Order(
+            to=target,
+            digest=digest,
+            size=transfer.size,
+            source=source,
+            spare=transfer.urgency is not Urgency.FEED,
+            direct=transfer.is_direct,
+            base=transfer.travel.base,
+        )
+        self._dispatch(order)
 
 
 def _route(source: Worker, target: Worker, is_direct: bool = False) -> tuple[Hop, ...]:

@@ -32,7 +32,7 @@ NEWS_S = 1.0  # a smaller correction is not reported
 
 
 class Countdown:
-    """One start time that has not been forgotten."""
+    """The countdown to one start time, and the tasks that wait for it."""
 
     def __init__(self, start: StartTime, due: float, is_exact: bool) -> None:
         self.start = start
@@ -42,7 +42,7 @@ class Countdown:
 
 
 class Countdowns:
-    """One comrade's counts. `release` is called with the tasks whose time has come."""
+    """One comrade's countdowns. `release` receives the tasks whose time has come."""
 
     def __init__(
         self, writer: str, release: Callable[[Iterable[str]], None], owner: Owner
@@ -127,7 +127,9 @@ class Countdowns:
 
     def hear(self, others: Iterable[Facts]) -> None:
         """Take the facts of all nodes that are present."""
-        former, self._heard, now = self._heard, {}, self._owner.now
+        former = self._heard
+        self._heard = {}
+        now = self._owner.now
         for facts in others:
             report = facts["countdowns"]
             known = former.get(facts["writer"])
@@ -157,7 +159,8 @@ class Countdowns:
         """Return what to tell the other comrades now, if anything."""
         if not (self._has_news and self._owner.is_due(self._report_at)):
             return None
-        self._has_news, self._report_at = False, self._owner.now + REPORT_S
+        self._has_news = False
+        self._report_at = self._owner.now + REPORT_S
         return self._soonest()
 
     def entry_to_store(self, is_stopping: bool) -> str:

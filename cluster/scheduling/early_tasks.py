@@ -11,7 +11,7 @@ from collections import Counter
 
 from records.record import Record
 
-TYPES_MAX = 4  # the commonest of a job, for which a success is awaited
+TYPES_MAX = 4  # a success is awaited for this many of a job's commonest types
 COUNTED_MAX = 64  # types of one job
 _EXTENSION = re.compile(r"\.(\d?[a-z][a-z\d]{0,7})(?= |$)")
 
@@ -40,4 +40,4 @@ class EarlyTasks:
         if len(self._first) < 2:
             return []
         first = (self._first[kind] for kind, _ in self._counts.most_common(TYPES_MAX))
-        return [record for record in first if record.line]
+        return [record for record in first if record.group_shape]

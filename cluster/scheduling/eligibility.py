@@ -14,11 +14,12 @@ is in sections, so that each reader can ask its own question:
     FAVOUR    Is it held back, so that it gets only some tasks?
     TIMING    Are inputs and programs there, and would no other worker be sooner?
 
-To add a rule, add a row. The scheduler gives up on a line of waiting tasks as soon as a
-rule forbids one of them, so tasks that a rule treats differently must be in different
-lines: `asks_of` must return what the rule reads. It does so by itself for a new field
-of Needs, but not for a task's job, say. Only for what differs from task to task, say
-`covers_line=_never`; then the first backlog.SCAN tasks of the line are tried.
+To add a rule, add a row. The scheduler gives up on a WaitingGroup as soon as a rule
+forbids one of its tasks, so tasks that a rule treats differently must be in different
+groups: `asks_of` must return what the rule reads. It does so by itself for a new field
+of Needs, but not for a task's job, say. If a rule reads something that differs from
+task to task, give it `covers_group=_never`; then the first backlog.SCAN tasks of the
+group are tried.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ from records.submitter import MINE, shown_requirements
 from records.units import format_duration, format_size
 from records.ways import Way
 
-LEASES_MAX = 2  # borrowed nodes that left during a task, before it avoids them
+LEASES_MAX = 2  # after so many expired leases, a task avoids borrowed nodes
 ALIKE = 0.9  # machines with the same memory modules report slightly different sizes
 LEASE_TOO_SHORT = "it may take longer than this borrowed node stays"
 
@@ -57,7 +58,7 @@ _asked = attrgetter(
 
 
 def asks_of(record: Record) -> tuple[object, ...]:
-    """Return what the rules read of a task. Tasks that differ in it get two lines."""
+    """Return the needs that rules read. Tasks that differ in them are in two groups."""
     asks: tuple[object, ...] = _asked(record.needs)
     return asks
 
@@ -70,13 +71,19 @@ def _never(pairing: Pairing) -> bool:
 
 
 def _unmet_conditions(pairing: Pairing) -> list[str]:
-    """Return the Condition objects themselves, so that `why` can show them its way."""
+    """Return the `worker:` conditions that do not hold on a worker.
+
+    They are Condition objects, so that `why` can format them itself.
+    """
     holds = pairing.worker.holds
     return [c for c in pairing.needs.conditions if c not in holds and c.kind.is_worker]
 
 
 def _is_selected(pairing: Pairing) -> bool:
-    """The tags that a node gives itself do not show that the user has meant it."""
+    """Return whether a task's conditions choose a node by its name or by a tag.
+
+    The tags that a node gives itself do not show that the user has meant it.
+    """
     automatic = pairing.worker.architecture, CLAIRVOYANT
     conditions = pairing.needs.worker_conditions
     return any(c.kind in SELECTING and c.argument not in automatic for c in conditions)
@@ -97,7 +104,10 @@ def requirements_for(pairing: Pairing) -> Sequence[str]:
 
 
 def _is_way_settled(pairing: Pairing) -> bool:
-    """While the caller is away, the way depends on the trace of each task's job."""
+    """Return whether all tasks of a group would run in the same way on a worker.
+
+    While the caller is away, the way depends on the trace of each task's job.
+    """
     if pairing.choice is NO_VIEWS:
         return True
     return pairing.context.caller_of(pairing.record) is not None
@@ -116,7 +126,8 @@ def unmet(pairing: Pairing) -> list[str]:
 
 def _is_looking_up(pairing: Pairing) -> bool:
     meets = pairing.worker.meets
-    home = pairing.remote_submitter and pairing.remote_submitter.home
+    submitter = pairing.remote_submitter
+    home = submitter.home if submitter else ""
     if home and pairing.uses_other_programs and home not in meets:
         return True
     return any(text not in meets for text in requirements_for(pairing))
@@ -156,7 +167,7 @@ def _finding(pairing: Pairing) -> str:
 
 
 def _has_no_files(pairing: Pairing) -> bool:
-    """Only their files make the tasks of a line differ in size."""
+    """Return whether a task has no files, and so is as large as all in its group."""
     return pairing.needs.disk == pairing.needs.storage
 
 
@@ -192,9 +203,9 @@ def disk_needed(pairing: Pairing) -> int:
 
 
 def _lacks_unlisted(pairing: Pairing) -> bool:
-    return not pairing.worker.is_trusted or not pairing.context.caller_of(
-        pairing.record
-    )
+    if not pairing.worker.is_trusted:
+        return True
+    return pairing.context.caller_of(pairing.record) is None
 
 
 def _absent_inputs(pairing: Pairing) -> str:
@@ -213,7 +224,7 @@ def _held(pairing: Pairing) -> str:
 
 
 def _at_limit(pairing: Pairing) -> str:
-    running = pairing.context.lines.running(pairing.record)
+    running = pairing.context.groups.running(pairing.record)
     most = pairing.needs.at_most
     return f"--at-most {most}: its job has {running} running"
 
@@ -239,7 +250,7 @@ def _kept_units(pairing: Pairing) -> list[str]:
     if heir is None or needs.priority > heir.needs.priority:
         return []
     # A task for which the whole worker is kept must start first, or both would wait.
-    if heir.line == pairing.record.line or pairing.worker.kept_for:
+    if heir.group_shape == pairing.record.group_shape or pairing.worker.kept_for:
         return []
     names = [name for name, _ in needs.resources if name in dict(heir.needs.resources)]
     return [f"{name}: reserved for a task that has waited longer" for name in names]
@@ -255,7 +266,10 @@ def _suits_a_larger_node(pairing: Pairing) -> bool:
 
 
 def _lacks_learned_memory(pairing: Pairing) -> bool:
-    """An idle machine takes the task in any case, since the size is only a guess."""
+    """Return whether a worker has less free memory than a task is expected to use.
+
+    An idle machine takes the task in any case, since the size is only a guess.
+    """
     learned = pairing.context.peaks.learned(pairing.record)
     worker = pairing.worker
     if not learned or not any(each.runs for each in worker.machine):
@@ -314,7 +328,7 @@ SIZE = {  # by attribute of Needs
     "disk": Rule(
         lambda p: disk_needed(p) > p.worker.free_disk,
         lambda p: _short_of("disk", disk_needed(p), p.worker.free_disk, "free"),
-        covers_line=_has_no_files,
+        covers_group=_has_no_files,
     ),
 }
 RESOURCES = Rule(
@@ -345,12 +359,12 @@ HARDWARE = (
     ),
     *SIZE.values(),
 )
-UNSEEN_FILES = Rule(unseen_files, unseen_files, covers_line=_is_way_settled)
-OTHER_PROGRAMS = Rule(other_programs, other_programs, covers_line=_never)
+UNSEEN_FILES = Rule(unseen_files, unseen_files, covers_group=_is_way_settled)
+OTHER_PROGRAMS = Rule(other_programs, other_programs, covers_group=_never)
 REQUIREMENTS = Rule(
     unmet,
     lambda p: "it lacks " + ", ".join(shown_requirements(unmet(p))),
-    covers_line=_is_way_settled,
+    covers_group=_is_way_settled,
 )
 SOFTWARE = (
     Rule(
@@ -360,7 +374,7 @@ SOFTWARE = (
             and p.uses_other_programs
         ),
         lambda p: f"--programs mine needs a full view, or {p.record.adder}",
-        covers_line=_is_way_settled,
+        covers_group=_is_way_settled,
         for_borrow="with --programs mine",
     ),
     Rule(
@@ -381,17 +395,17 @@ SOFTWARE = (
     Rule(
         lambda p: _blamed(p, p.restrictions.avoided),
         _finding,
-        covers_line=_is_way_settled,
+        covers_group=_is_way_settled,
     ),
     Rule(
         _waits_for_caller,
         lambda p: f"it needs a file that only {p.record.adder} has",
-        covers_line=_is_way_settled,
+        covers_group=_is_way_settled,
     ),
     Rule(
         lambda p: p.needs.data.unlisted_bytes and _lacks_unlisted(p),
         lambda p: f"its inputs are too many to be sent ahead from {p.record.adder}",
-        covers_line=_never,
+        covers_group=_never,
         for_borrow="with too many files that are read in place",
     ),
     UNSEEN_FILES,
@@ -410,7 +424,7 @@ PACING = (
         for_borrow="held by --at",
     ),
     Rule(
-        lambda p: p.needs.at_most and p.context.lines.is_at_limit(p.record),
+        lambda p: p.needs.at_most and p.context.groups.is_at_limit(p.record),
         _at_limit,
         for_borrow="held by --at-most",
     ),
@@ -434,25 +448,25 @@ HISTORY = (
     Rule(
         lambda p: p.worker.awaits and _awaited_files(p),
         _awaited_files,
-        covers_line=_never,
+        covers_group=_never,
     ),
-    Rule(_is_refused, _refusal, covers_line=_never),
+    Rule(_is_refused, _refusal, covers_group=_never),
     Rule(
         lambda p: p.worker.stays_s and _has_outlasted_pilots(p.record),
         LEASE_TOO_SHORT,
-        covers_line=_never,
+        covers_group=_never,
         for_borrow=f"having outlasted {LEASES_MAX} pilots",
     ),
     Rule(
         lambda p: p.worker.stays_s and _is_longer_than_lease(p),
         LEASE_TOO_SHORT,
-        covers_line=_never,
+        covers_group=_never,
         for_borrow="likely to take longer than --time",
     ),
     Rule(
         lambda p: p.context.should_try_another(p.worker, p.record, p.now),
         "it failed there; another node is to try it",
-        covers_line=_never,
+        covers_group=_never,
     ),
 )
 
@@ -481,7 +495,7 @@ SPACE = (
     Rule(
         lambda p: p.disk and p.disk > p.worker.free().disk,
         lambda p: _short_of("disk", p.disk, p.worker.free().disk, "free"),
-        covers_line=_has_no_files,
+        covers_group=_has_no_files,
     ),
 )
 ROOM = (*UNITS, *SPACE)
@@ -502,12 +516,12 @@ FAVOUR = (
 INPUTS = Rule(
     lambda p: not p.context.inventory.has_all(p.worker.writer, p.whole_inputs),
     _absent_inputs,
-    covers_line=_never,
+    covers_group=_never,
 )
 SPEED = Rule(
     lambda p: p.context.is_outpaced(p),
     "other nodes will finish it sooner",
-    covers_line=_never,
+    covers_group=_never,
     covers_job=True,
 )
 # Copies are ordered before a task's length is known, since no task waits for them.
@@ -517,7 +531,7 @@ SPEED_AHEAD = SPEED._replace(
 PROGRAMS = Rule(
     lambda p: p.context.awaits_programs(p),
     "the job's programs are not there yet",
-    covers_line=_never,
+    covers_group=_never,
     covers_job=True,
 )
 TIMING = (SPEED_AHEAD, INPUTS, PROGRAMS, SPEED)

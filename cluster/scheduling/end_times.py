@@ -42,20 +42,24 @@ SETTLING_S = 10.0  # a younger job seems longer than it is, since all caches are
 JUDGING_S = 0.5  # between two estimates of that length
 CAUTION = 1.1  # a slower worker must be in time even if it takes this much longer
 OVERDUE_S = 600.0  # a run may never end after this, if no task like it has finished
-REVIEW_S, REVIEW_SHARE = 0.05, 0.1  # the next look: after this, or of the job's age
+# A worker that is held back is reviewed after REVIEW_S, or after REVIEW_SHARE of the
+# job's age if that is longer.
+REVIEW_S, REVIEW_SHARE = 0.05, 0.1
 HOLD_S = 0.25  # the longest for which a comparison is not repeated
 TIE_S = 1e-6
-YIELD_S, JOBS_MAX = 1.5, 1000  # for idle warm workers to end; jobs that wait for that
+YIELD_S = 1.5  # a job waits this long for idle warm workers to leave its caller's cores
+JOBS_MAX = 1000  # jobs whose waits for their callers are remembered
 ANSWER_S = 5.0  # for a pool's caller to report that it has Python and the inputs
 HAS_PYTHON = ConditionKind.HAS_COMMAND.of("python3")
 
-WILLING = (*OPEN, *FAVOUR, *FIT, *HISTORY)  # It may be busy.
+# The rules that even a busy worker must pass.
+WILLING = (*OPEN, *FAVOUR, *FIT, *HISTORY)
 FOR_A_RIVAL = (INPUTS, *WILLING)
 KNOWN_AT_ONCE = tuple(rule for rule in WILLING if rule not in (CONDITIONS, LOOKUP))
 
 
 def is_movable(record: Record) -> bool:
-    """Return whether a task stands for a line that its caller could run itself."""
+    """Return whether a task may run either on its caller's machine or on another."""
     submitter = record.needs.submitter
     if submitter is None or not record.needs.has_workspace:
         return False
@@ -69,7 +73,7 @@ def is_open_ended(record: Record) -> bool:
 
 
 class EndTimes:
-    """The courses of the unfinished jobs, and the decisions that follow from them."""
+    """The histories of the unfinished jobs, and the decisions based on them."""
 
     def __init__(self, context: RuleContext) -> None:
         self.review_at = NEVER  # when a worker that is held back may no longer be
@@ -78,7 +82,8 @@ class EndTimes:
         self.runs: dict[str, LiveRun] = {}  # by key
         self._forecasts: dict[str, Forecast] = {}  # by job, until anything changes
         self._forecasts_at = 0.0
-        self._yield_by: dict[str, float] = {}  # by job
+        # By job: when its wait for the caller ends.
+        self._yield_by: dict[str, float] = {}
 
     # --- following the queue ----------------------------------------------------------
 
@@ -119,7 +124,7 @@ class EndTimes:
         context = self._context
         original = record.runs.get(run.original)
         context.speeds.learn(record, worker.name, run.detail, now)
-        loser = original and context.workers.get(original.worker)
+        loser = context.workers.get(original.worker) if original else None
         if loser and run.original in self.runs:
             time = self.time(Pairing(context, loser, record, now), run.original)
             if time.age_s > time.usual_s and not time.stalled_s:
@@ -150,7 +155,7 @@ class EndTimes:
         return self.runs[run_key].time(pairing.worker, usual_s or 0.0, pairing.now)
 
     def _with_caller(self, record: Record, now: float) -> Forecast | None:
-        """Return the same, if the caller's machine is an alternative for this task."""
+        """Return the forecast, if the caller's machine could run this task itself."""
         forecast = self.forecast(record, now)
         if forecast is None:
             return None
@@ -190,7 +195,10 @@ class EndTimes:
         return is_held
 
     def _awaits_idle_workers(self, pairing: Pairing) -> bool:
-        """Open-ended tasks on the caller's machine soon give way if they are idle."""
+        """Return whether a task waits for open-ended tasks to leave the caller's cores.
+
+        Such tasks soon give way if they are idle.
+        """
         record = pairing.record
         caller = self._context.caller_of(pairing.record)
         if caller is None or caller is pairing.worker or not caller.is_full():
@@ -203,7 +211,10 @@ class EndTimes:
         return self._waits(record.label or record.key, YIELD_S, pairing.now)
 
     def _awaits_answer(self, pairing: Pairing) -> bool:
-        """An idle caller must not lose a pool's worker by being slower to report."""
+        """Return whether a pool's worker waits for the caller to report its conditions.
+
+        An idle caller must not lose the task by being slower to report.
+        """
         record = pairing.record
         caller = self._context.caller_of(pairing.record)
         if caller is None or caller is pairing.worker:
@@ -225,6 +236,7 @@ class EndTimes:
         return now < by
 
     def _has_better_place(self, pairing: Pairing) -> bool:
+        """Return whether the caller or a faster worker has room for a task."""
         context = self._context
         record = pairing.record
         now = pairing.now
@@ -242,18 +254,18 @@ class EndTimes:
         return any(each.passes(FOR_A_RIVAL) and idle_slots(each) for each in rivals)
 
     def hold(self, pairing: Pairing) -> None:
-        """Spare the next turns a comparison that has just kept a worker from a job."""
+        """Remember that a worker was kept from a job, to skip comparing for a while."""
         record = pairing.record
         now = pairing.now
         forecast = self._with_caller(record, now) if record.label else None
         if forecast is not None and not move_costs.is_beside(
             pairing.worker, forecast.caller
         ):
-            if len(list(self._context.lines.job_tasks_of(record))) == 1:
+            if len(list(self._context.groups.job_tasks_of(record))) == 1:
                 pairing.worker.held[record.label] = min(self.review_at, now + HOLD_S)
 
     def held_jobs(self, worker: Worker, now: float) -> set[str]:
-        """Return the jobs for which that still applies."""
+        """Return the jobs from which `hold` still keeps a worker."""
         if worker.held:
             worker.held = {job: at for job, at in worker.held.items() if at > now}
             self.review_at = min([self.review_at, *worker.held.values()])
@@ -266,6 +278,7 @@ class EndTimes:
     def _ends_last(
         self, pairing: Pairing, forecast: Forecast, is_hopeful: bool
     ) -> bool:
+        """Return whether the others would finish the job before this task ends here."""
         context = self._context
         worker = pairing.worker
         record = pairing.record
@@ -278,11 +291,11 @@ class EndTimes:
         end_s += forecast.repaying_s(pairing)
         if is_cautious:
             end_s *= CAUTION
-        waiting = max(context.lines.waiting(record), 1)
+        waiting = max(context.groups.waiting(record), 1)
         if forecast.caller.is_full():
             waiting += forecast.history.further
         most = record.needs.at_most
-        allowed = most - context.lines.running(record) if most else NEVER
+        allowed = most - context.groups.running(record) if most else NEVER
         rivals = [
             (other, forecast.task_s(other, is_hopeful))
             for other in context.workers.values()
@@ -310,7 +323,10 @@ class EndTimes:
         return False
 
     def _would_take(self, rival: Pairing, forecast: Forecast, held: Worker) -> bool:
-        """The caller does not wait for a rival that may be waiting for the caller."""
+        """Return whether another worker would take a task from which `held` is kept.
+
+        The caller does not wait for a rival that may be waiting for the caller.
+        """
         if not rival.passes(FOR_A_RIVAL) or forecast.is_cheaper_at_home(rival):
             return False
         return not (held is forecast.caller and self.awaits_programs(rival))
@@ -324,7 +340,7 @@ class EndTimes:
         if (
             forecast is None
             or forecast.is_warm(worker)
-            or forecast.has_run_line(worker)
+            or forecast.has_run_command(worker)
         ):
             return False
         if self._with_caller(pairing.record, pairing.now) is None:
@@ -343,7 +359,9 @@ class EndTimes:
     def has_use_for_packs(self, record: Record, now: float) -> bool:
         """Return whether a worker that lacks its programs should join a task's job."""
         context = self._context
-        tasks = (job_tasks.tasks[0] for job_tasks in context.lines.job_tasks_of(record))
+        tasks = (
+            job_tasks.tasks[0] for job_tasks in context.groups.job_tasks_of(record)
+        )
         pairings = (
             Pairing(context, w, t, now) for t in tasks for w in context.workers.values()
         )
@@ -355,7 +373,10 @@ class EndTimes:
         )
 
     def _is_too_slow(self, pairing: Pairing) -> bool:
-        """Compare in multiples of a task's length, which need not be known."""
+        """Return whether faster workers would finish all waiting tasks first.
+
+        Times are compared in multiples of a task's length, which need not be known.
+        """
         context = self._context
         record = pairing.record
         now = pairing.now
@@ -370,7 +391,7 @@ class EndTimes:
             if rival is not None and rival.passes(FOR_A_RIVAL):
                 capacity += idle_slots(rival) * int(ratio)
                 capacity += self._timely_runs(rival) * (int(ratio) - 1)
-        return context.lines.count <= capacity and capacity > 0
+        return context.groups.count <= capacity and capacity > 0
 
     def _paces_for(
         self, record: Record, now: float
@@ -424,17 +445,19 @@ class EndTimes:
     def early_tasks_for(
         self, worker: Worker, first: Record, now: float
     ) -> list[Record]:
-        """Return the tasks that a worker should run before the first of their line."""
+        """Return the tasks that a worker should run before the first of their group."""
         history = self._histories.get(first.label)
-        early_tasks = (
-            history.early_tasks.waiting() if history and not first.needs.at_most else []
-        )
+        early_tasks: list[Record] = []
+        if history is not None and not first.needs.at_most:
+            early_tasks = history.early_tasks.waiting()
         forecast = self.forecast(first, now) if early_tasks else None
         if forecast is None or move_costs.is_beside(worker, forecast.caller):
             return []
         is_long = self.is_long(first, now)
         return [
-            record for record in early_tasks if is_long and record.line == first.line
+            record
+            for record in early_tasks
+            if is_long and record.group_shape == first.group_shape
         ]
 
     def needs_safety(self, record: Record, now: float) -> bool:
@@ -449,7 +472,10 @@ class EndTimes:
 
 
 def _would_waste_a_copy(pairing: Pairing) -> bool:
-    """A job gains nothing if its caller abandons one of its tasks for another."""
+    """Return whether a task would displace a sealed copy of its own job.
+
+    A job gains nothing if its caller abandons one of its tasks for another.
+    """
     record = pairing.record
     copies = pairing.worker.runs.copies.values()
     is_own = bool(copies) and {task.label for task in copies} == {record.label or None}

@@ -47,7 +47,7 @@ def unseen_files(pairing: Pairing) -> str:
     ):
         return f"it uses {remote_submitter.server} of {pairing.record.adder}"
     submitter = _submitter_at_risk(pairing)
-    unseen = submitter and _unseen(pairing, submitter)
+    unseen = _unseen(pairing, submitter) if submitter else ""
     if not unseen:
         return ""
     if pairing.choice is CALLER_IS_AWAY:

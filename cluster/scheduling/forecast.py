@@ -1,9 +1,10 @@
 """When the tasks of one job would end on each worker (D22). Pure (D6).
 
 A task is expected to take as long as the finished ones of its job, or else of the last
-job of its line, and then at least as long as the oldest run has taken so far. So the
-longer a first task runs, the more a cold start elsewhere may cost. `RunTime` is the one
-model of a run in progress, for placing, copying, taking back and the time left.
+job with the same command line, and then at least as long as the oldest run has taken so
+far. So the longer a first task runs, the more a cold start elsewhere may cost.
+`RunTime` is the one model of a run in progress, for placing, copying, taking back and
+the time left.
 """
 
 from __future__ import annotations
@@ -21,19 +22,22 @@ from records.ways import Way
 FASTER = 1.25  # smaller differences in speed are ignored
 PREPARING_S = 2.0  # a run that has not started after this counts as running
 SHORT_S = 2.0  # shorter tasks are not worth a sealed copy
-HOPED_S = 30.0  # fast workers get inputs as for such tasks, until one has ended
+HOPED_S = 30.0  # fast workers get inputs for tasks this long, until one has ended
 
 
 class RunTime(NamedTuple):
-    """How far a run is, in seconds."""
+    """The progress of one run, in seconds."""
 
-    usual_s: float  # for such a task on its worker; 0 if that is unknown
-    age_s: float  # in which it has worked
-    stalled_s: float = 0.0  # for which it is expected to stand still
+    usual_s: float  # the usual length of such a task on its worker; 0 if unknown
+    age_s: float  # how long it has worked, without waiting for files
+    stalled_s: float = 0.0  # how long it is expected to stand still
 
     @property
     def left_s(self) -> float:
-        """A run that is late by some time is expected to need that time again."""
+        """The time that it is expected to need until its end.
+
+        A run that is late by some time is expected to need that time again.
+        """
         return self.stalled_s + abs(self.usual_s - self.age_s)
 
 
@@ -47,7 +51,10 @@ class LiveRun:
         self.copy_at = now  # It gets no second copy before this.
 
     def time(self, worker: Worker, usual_s: float, now: float) -> RunTime:
-        """A frozen run may never end, and a fetching one may wait as long again."""
+        """Return the progress of this run.
+
+        A frozen run may never end, and a fetching one may wait as long again.
+        """
         waited_s = worker.waits.get(self.key, 0.0)
         stalled_s = waited_s if self.key in worker.fetching else 0.0
         age_s = max(now - self.started_at - waited_s, 0.0)
@@ -58,10 +65,10 @@ class JobHistory:
     """What has happened in an unfinished job."""
 
     def __init__(self, earlier: list[JobSpeeds]) -> None:
-        self.earlier = earlier  # the jobs of its line
+        self.earlier = earlier  # earlier jobs with the same command line
         self.unfinished = 0
         self.most_unfinished = 1
-        self.began_at = NEVER  # with its first grant
+        self.began_at = NEVER  # the time of its first grant
         self.runs: dict[str, LiveRun] = {}  # by key
         self.warm_since: dict[str, float] = {}  # writer -> the end of its first run
         self.waits_s: dict[str, float] = {}  # writer -> what its next run will wait
@@ -106,9 +113,8 @@ class Forecast:
             )
         self._paces = {caller.writer: self._exact_pace(caller)}
         self._result_bytes = job.result_bytes / job.count if job else 0.0
-        self._usual_s = self._size_s = (
-            context.speeds.size_s(job, now) if job else START_S
-        )
+        self._usual_s = context.speeds.size_s(job, now) if job else START_S
+        self._size_s = self._usual_s
         if not (own and record.label):
             at_home = filter(None, map(history.runs.get, caller.runs))
             oldest_s = max((r.time(caller, 0, now).age_s for r in at_home), default=0.0)
@@ -156,7 +162,7 @@ class Forecast:
         """Return whether a worker has finished a task of this job."""
         return worker.writer in self.history.warm_since
 
-    def has_run_line(self, worker: Worker) -> bool:
+    def has_run_command(self, worker: Worker) -> bool:
         """Return whether a worker should have the programs from an earlier job."""
         return any(worker.name in job.nodes for job in self.history.earlier)
 
@@ -173,7 +179,7 @@ class Forecast:
             size += move_costs.divided_bytes(pairing) // history.most_unfinished
         costs = [move_costs.GRANT, move_costs.transfer(size)]
         if not self.is_warm(worker):
-            costs += move_costs.cold_start(pairing, self.has_run_line(worker))
+            costs += move_costs.cold_start(pairing, self.has_run_command(worker))
         pace = self._speeds.pace(worker.name, self._now)
         seconds = move_costs.duration_s(costs, worker, self.caller, pace)
         return seconds + history.waits_s.get(worker.writer, 0.0)
@@ -182,12 +188,13 @@ class Forecast:
         """Return how long a worker takes to make up for its part of a first pack."""
         context = pairing.context
         worker = pairing.worker
-        is_known = self.is_warm(worker) or self.has_run_line(worker)
+        is_known = self.is_warm(worker) or self.has_run_command(worker)
         if is_known or not self.computes or context.traces.packs_of(pairing.record):
             return 0.0
         sharers = (len(context.workers) - 1) * max(worker.cores, 1)
-        packing_s = move_costs.PACKING_S * move_costs.lacks_programs(pairing)
-        return packing_s * self.pace(worker) / sharers
+        if not move_costs.lacks_programs(pairing):
+            return 0.0
+        return move_costs.PACKING_S * self.pace(worker) / sharers
 
     def is_cheaper_at_home(self, pairing: Pairing) -> bool:
         """Return whether the caller would work longer to send a task than to run it.
@@ -201,17 +208,16 @@ class Forecast:
         inputs = pairing.context.inputs
         files = pairing.whole_inputs
         size = move_costs.divided_bytes(pairing) / self.history.most_unfinished
-        size += self._result_bytes + sum(
-            [
-                move_costs.input_bytes(pairing, [f]) / inputs.users[f.digest]
-                for f in files
-            ]
-        )
-        toll_s = (
-            size * move_costs.BYTE_S * self._speeds.processor_pace(self.caller.name)
-        )
+        # An input that several tasks use is sent once, so each bears a part of it.
+        shares = [
+            move_costs.input_bytes(pairing, [file]) / inputs.users[file.digest]
+            for file in files
+        ]
+        size += self._result_bytes + sum(shares)
+        callers_pace = self._speeds.processor_pace(self.caller.name)
+        sending_s = size * move_costs.BYTE_S * callers_pace
         if pairing.needs.data.is_large:
-            toll_s *= move_costs.UNCACHED
+            sending_s *= move_costs.UNCACHED
         runs = (key for key in self.caller.runs if key in self.history.runs)
         left_s = min((self.left_s(self.caller, key) for key in runs), default=0.0)
-        return toll_s > max(self.task_s(self.caller), left_s)
+        return sending_s > max(self.task_s(self.caller), left_s)

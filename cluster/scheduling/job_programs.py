@@ -10,7 +10,7 @@ from records.ways import way_of
 
 
 class ProgramsUsed:
-    """What the runs of some tasks have had."""
+    """Whose programs the runs of one job have used: the caller's, or the nodes'."""
 
     __slots__ = "has_callers", "nodes"
 
@@ -28,7 +28,7 @@ class ProgramsUsed:
 
 
 class JobPrograms:
-    """The same for each job in the queue."""
+    """The ProgramsUsed of each job in the queue."""
 
     def __init__(self) -> None:
         self._by_label: dict[str, ProgramsUsed] = {}

@@ -27,7 +27,7 @@ NAME_BYTES_MAX = GIVEN_UP_BYTES_MAX - len(RESULT_CHANGED)
 
 
 class LostInputs:
-    """One leader's patience with such inputs."""
+    """Repeats or fails the tasks whose large inputs have been absent for too long."""
 
     def __init__(self, scheduler: Scheduler) -> None:
         self.since: dict[str, float] = {}  # by digest, for those that it will act on
@@ -41,7 +41,7 @@ class LostInputs:
         for digest, keys in list(scheduler.starved.items()):
             tasks = filter(None, map(scheduler.queue.records.live.get, keys))
             task = next((each for each in tasks if each.state is State.WAITING), None)
-            owner = task and self._owner_of(digest, task)
+            owner = self._owner_of(digest, task) if task else None
             if task is None or owner is None:
                 continue
             since = self.since[digest] = former.get(digest, now)

@@ -79,7 +79,7 @@ def input_bytes(pairing: Pairing, files: Sequence[File]) -> int:
 
 
 def divided_bytes(pairing: Pairing) -> int:
-    """Return the same for the inputs of which a task would read only its share."""
+    """Return the bytes yet to travel of the inputs that a task reads in parts."""
     if not pairing.needs.data.divisible:
         return 0
     files = set(pairing.context.inputs.bulky.get(pairing.record.key, ()))
@@ -91,7 +91,7 @@ def transfer(size: float) -> StepCost:
     return StepCost(size, 0, size * BYTE_S)
 
 
-def cold_start(pairing: Pairing, has_run_line: bool) -> list[StepCost]:
+def cold_start(pairing: Pairing, has_run_command: bool) -> list[StepCost]:
     """Return what a worker's first task of a job costs more than a later one."""
     if pairing.choice.way is not Way.FULL:
         return [] if pairing.choice.way is Way.PLAIN else [VIEW]
@@ -101,8 +101,10 @@ def cold_start(pairing: Pairing, has_run_line: bool) -> list[StepCost]:
         [pack.size for pack in pairing.context.traces.packs_of(pairing.record)]
     )
     if not packed:
-        return [VIEW, SAME_PROGRAMS if has_run_line else UNKNOWN_PROGRAMS]
-    absent = 0 if has_run_line else sum([file.size for file in absent_packs(pairing)])
+        return [VIEW, SAME_PROGRAMS if has_run_command else UNKNOWN_PROGRAMS]
+    absent = (
+        0 if has_run_command else sum([file.size for file in absent_packs(pairing)])
+    )
     return [VIEW, transfer(absent), StepCost(processor_s=packed * PACKED_BYTE_S)]
 
 

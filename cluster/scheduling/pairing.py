@@ -1,4 +1,4 @@
-"""What the rules of eligibility.py are made of, and what they look at. Pure (D6)."""
+"""The types that the rules of eligibility.py are built from. Pure (D6)."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ DISK_MARGIN_BYTES = 16 << 20  # A node's store leaves nearly as much to its data
 class RuleContext(Protocol):
     """What the rules need to know beyond one task and one worker.
 
-    The scheduler is the board. Declare here any attribute of it that a rule needs.
+    Scheduler implements this. Declare here any attribute of it that a rule needs.
     """
 
     inputs: InputDemand
     inventory: Inventory
-    lines: WaitingGroups
+    groups: WaitingGroups
     peaks: Peaks
     programs: JobPrograms
     speeds: Speeds
@@ -51,7 +51,7 @@ class RuleContext(Protocol):
         """Return the task for which a worker's counted resources are kept."""
 
     def most_memory_for(self, record: Record) -> int:
-        """Return the memory of the largest worker of ours that could run a task."""
+        """Return the memory of the largest permanent worker that could run a task."""
 
     def is_failing(self, worker: Worker, record: Record) -> bool:
         """Return whether a worker keeps failing a job that succeeds elsewhere."""
@@ -70,14 +70,14 @@ class RuleContext(Protocol):
 
 
 def likeness_of(record: Record) -> object:
-    """Return what is equal for waiting tasks that the rules treat alike."""
-    if record.runs or record.origin or not record.line:
+    """Return a key that is equal for waiting tasks which the rules treat alike."""
+    if record.runs or record.origin or not record.group_shape:
         return record.key
-    return id(record.line), record.label or record.key, record.needs.disk >> 20
+    return id(record.group_shape), record.label or record.key, record.needs.disk >> 20
 
 
 class Pairing:
-    """A task and a worker, at some moment."""
+    """A task and a worker that might run it: the argument of every rule."""
 
     __slots__ = (
         *("context", "worker", "record", "now", "needs"),
@@ -113,7 +113,7 @@ class Pairing:
 
     @property
     def is_at_home(self) -> bool:
-        """Whether the worker is the task's last resort: the node that added it."""
+        """Whether the worker is the node that added the task."""
         submitter = self.needs.submitter
         return submitter is not None and submitter.node == self.worker.lasting_id
 
@@ -145,18 +145,18 @@ class Pairing:
         return not is_copied and 2 * file.size + DISK_MARGIN_BYTES > worker.free_disk
 
     def first_against(self, rules: Iterable[Rule]) -> Rule | None:
-        """Return the first of some rules that forbids it."""
+        """Return the first of the given rules that forbids this pairing."""
         for rule in rules:
             if rule.forbids(self):
                 return rule
         return None
 
     def passes(self, rules: Iterable[Rule]) -> bool:
-        """Return whether none of some rules forbids it."""
+        """Return whether none of the given rules forbids this pairing."""
         return self.first_against(rules) is None
 
     def objections(self, rules: Iterable[Rule]) -> Iterator[str]:
-        """Yield the messages of all of some rules that forbid it."""
+        """Yield the messages of those of the given rules that forbid this pairing."""
         for rule in rules:
             if rule.forbids(self):
                 yield from rule.explain(self)
@@ -174,16 +174,17 @@ class Rule(NamedTuple):
 
     forbids: Test
     message: str | Callable[[Pairing], str | list[str]]
-    # Whether a rule that forbids this task also forbids all others in its line.
-    covers_line: Test = _always
-    covers_job: bool = False  # the same for those of its own job in that line
+    # Whether a rule that forbids this task also forbids all others in its group.
+    covers_group: Test = _always
+    # Whether it also forbids the other tasks of the same job in that group.
+    covers_job: bool = False
     # How `borrow` describes such tasks, as in "3 tasks needing ..."; {} is the message.
     for_borrow: str = "held back: {}"
 
     @property
-    def is_for_whole_line(self) -> bool:
-        """Whether it always treats the tasks of a line alike."""
-        return self.covers_line is _always
+    def is_for_whole_group(self) -> bool:
+        """Whether it always treats the tasks of a group alike."""
+        return self.covers_group is _always
 
     def explain(self, pairing: Pairing) -> list[str]:
         """Return the messages for a pairing that it forbids."""

@@ -9,12 +9,12 @@ from __future__ import annotations
 from records.record import Record
 
 NOTABLE_BYTES = 32 << 20  # any shell and its parent process come close to this
-CLASS_BITS = 3  # sizes with the same leading bits wait in one line
+CLASS_BITS = 3  # sizes with the same leading bits wait in one group
 GROWTH = 2  # a task that was killed at some size is expected to need this much more
 
 
 def size_class(size: int) -> int:
-    """Round a size down, so that a job seldom changes lines as its peak creeps up."""
+    """Round a size down, so that a job seldom changes groups as its peak creeps up."""
     shift = max(size.bit_length() - CLASS_BITS, 0)
     return size >> shift << shift
 

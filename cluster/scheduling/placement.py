@@ -92,7 +92,7 @@ class Placement:
             return
         versions = (
             members_version,
-            scheduler.lines.version,
+            scheduler.groups.version,
             scheduler.queue.version,
             self._inventory.version,
         )
@@ -123,7 +123,11 @@ class Placement:
             owner.turn_by(self._again_at)
 
     def _demand(self) -> object:
-        """Return what changes when a worker may need more; its own tasks do not."""
+        """Return a value that changes when a worker may need more inputs.
+
+        Runs of tasks that the worker added itself need none, so their keys are left
+        out.
+        """
         caller_of = self._scheduler.caller_of
         return [
             (
@@ -205,7 +209,9 @@ class Placement:
         return self._yielding[job]
 
     def _needs_safety(self, record: Record) -> bool:
-        """Copies of large data are pointless if the job ends before they are complete.
+        """Return whether spare copies of a task's inputs should be made now.
+
+        Copies of large data are pointless if the job ends before they are complete.
 
         A file that is read in parts travels whole only for a long job. That waits for
         the end of the first run, whose parts may add up to a copy.

@@ -8,7 +8,7 @@ idle now, and one for the tasks that will follow on each worker. In each pass:
 
 1. A worker claims tasks whose inputs it has or is receiving. The node on which the
    inputs originated claims last, since it can run any of the others just as well.
-2. Each unclaimed task goes to the worker with spare appetite to which the fewest bytes
+2. Each unclaimed task goes to the worker with unfilled cores to which the fewest bytes
    would travel. Tasks that have not been copied anywhere go first.
 """
 
@@ -29,7 +29,7 @@ from records.needs import File
 from records.record import Record
 
 AHEAD = 2  # tasks for each core whose inputs are fetched before the core is free
-SPARE_TASKS = 16  # examined beyond the workers' appetite, in case some do not fit
+SPARE_TASKS = 16  # examined beyond what the workers can take, in case some do not fit
 BUSY_MAX = 8  # tasks in a row that find no free link, before a pass gives up
 
 FOR_LATER = (*FIT, *HISTORY, SPEED_AHEAD)
@@ -39,7 +39,7 @@ FOR_NOW = (*ROOM, *FOR_LATER)
 def first_with_packs(scheduler: Scheduler) -> Iterator[Record]:
     """Yield a waiting task of each of the next jobs whose programs are known."""
     by_job = (
-        job_tasks for line in scheduler.lines.in_turn() for _, job_tasks in line.open
+        job_tasks for group in scheduler.groups.in_turn() for _, job_tasks in group.open
     )
     first = (job_tasks.tasks[0] for job_tasks in islice(by_job, CHOICES))
     return filter(scheduler.traces.packs_of, first)
@@ -75,7 +75,7 @@ class PrefetchRound:
         self._transfers = transfers
         self._now = now
         self._workers = {w: one for w, one in scheduler.workers.items() if one.is_open}
-        self._appetite: dict[str, int] = {}  # writer -> cores to fill in this pass
+        self._unfilled: dict[str, int] = {}  # writer -> cores to fill in this pass
         self._is_for_now = True
         self.lacks_links = False  # A copy has to wait for the end of another.
         self._examined: dict[str, Candidate] = {}  # by task; valid until the next order
@@ -89,10 +89,10 @@ class PrefetchRound:
             return len(records)
         count = len(records)
         workers = self._workers.items()
-        self._appetite = {w: self._idle_cores(worker) for w, worker in workers}
+        self._unfilled = {w: self._idle_cores(worker) for w, worker in workers}
         records = self._assign(records)
         self._is_for_now = False
-        self._appetite = {w: AHEAD * worker.cores for w, worker in workers}
+        self._unfilled = {w: AHEAD * worker.cores for w, worker in workers}
         first, rest = self._split_by_turns(records)
         self._assign(self._assign(first) + rest)
         return count
@@ -115,7 +115,7 @@ class PrefetchRound:
     ) -> tuple[list[Record], list[Record]]:
         """Split off each job's share of the cores, if several jobs take turns.
 
-        A job whose inputs are everywhere would otherwise use up all appetite.
+        A job whose inputs are everywhere would otherwise claim all cores.
         """
         top = max((record.needs.priority for record in records), default=0)
         jobs = {job_for_turns(r) for r in records if r.needs.priority == top}
@@ -141,11 +141,12 @@ class PrefetchRound:
         most = min((1 + AHEAD) * sum(w.cores for w in workers) + SPARE_TASKS, SCAN)
         records: list[Record] = []
         fitting: set[object] = set()
-        for line in [line for line in scheduler.lines.in_turn() if line.shape.is_bulky]:
-            for record in list(islice(line.upcoming(), most)):
+        bulky = [group for group in scheduler.groups.in_turn() if group.shape.is_bulky]
+        for group in bulky:
+            for record in list(islice(group.upcoming(), most)):
                 files = scheduler.inputs.bulky[record.key]
                 if not all(scheduler.is_available(file.digest) for file in files):
-                    scheduler.place(record)  # It leaves its line until they are back.
+                    scheduler.place(record)  # It leaves its group until they are back.
                 elif likeness_of(record) in fitting or any(
                     scheduler.fits(worker, record) for worker in workers
                 ):
@@ -161,16 +162,16 @@ class PrefetchRound:
 
     def _assign(self, records: list[Record]) -> list[Record]:
         """Make one pass; return the tasks that no worker has claimed."""
-        self._appetite = {w: cores for w, cores in self._appetite.items() if cores > 0}
+        self._unfilled = {w: cores for w, cores in self._unfilled.items() if cores > 0}
         unclaimed = [record for record in records if not self._claim_at_hand(record)]
-        if not self._appetite:
+        if not self._unfilled:
             return unclaimed
         tasks = [self._examine(record) for record in unclaimed]
         tasks.sort(key=lambda task: (-task.record.needs.priority, task.copies))
         claimed = set()
         busy = 0
         for task in tasks:
-            if not self._appetite or busy == BUSY_MAX:
+            if not self._unfilled or busy == BUSY_MAX:
                 break
             # An order for an earlier task may have covered a file that they share.
             task = self._examine(task.record)
@@ -205,22 +206,22 @@ class PrefetchRound:
 
     def _claim(self, worker: Worker, record: Record) -> None:
         cores = worker.cores if record.is_alone() else record.needs.cores
-        self._appetite[worker.writer] -= cores
-        if self._appetite[worker.writer] <= 0:
-            del self._appetite[worker.writer]
+        self._unfilled[worker.writer] -= cores
+        if self._unfilled[worker.writer] <= 0:
+            del self._unfilled[worker.writer]
 
     def _claim_at_hand(self, record: Record) -> bool:
         """Let a worker that needs no transfer claim a task; return whether one did."""
-        if not self._appetite:
+        if not self._unfilled:
             return False
         task = self._examine(record)
         complete = [w for w, size in task.held.items() if size == task.size]
         if task.record.needs.data.divisible:
-            workers = map(self._workers.__getitem__, self._appetite)
+            workers = map(self._workers.__getitem__, self._unfilled)
             complete = [w.writer for w in workers if not self._missing(task, w)]
-        hungry = [writer for writer in complete if writer in self._appetite]
-        hungry.sort(key=lambda w: (self._is_origin(w, task), -self._appetite[w]))
-        for writer in hungry:
+        unfilled = [writer for writer in complete if writer in self._unfilled]
+        unfilled.sort(key=lambda w: (self._is_origin(w, task), -self._unfilled[w]))
+        for writer in unfilled:
             if self._would_run(self._workers[writer], task.record):
                 self._claim(self._workers[writer], task.record)
                 return True
@@ -242,26 +243,23 @@ class PrefetchRound:
         return [file for file in files if worker.writer not in keepers(file.digest)]
 
     def _takers(self, task: Candidate) -> list[Worker]:
-        """Return the workers that lack the least of a task, the hungriest first."""
+        """Return the workers that lack the least of a task, the emptiest first."""
         speed_of = self._scheduler.speed_of
         may_receive = self._transfers.may_receive
-        hungry = sorted(
-            (self._workers[writer] for writer in self._appetite),
+        unfilled = sorted(
+            (self._workers[writer] for writer in self._unfilled),
             key=lambda w: (
                 -task.held.get(w.writer, 0),
-                -self._appetite[w.writer] / max(w.cores, 1),
+                -self._unfilled[w.writer] / max(w.cores, 1),
                 bool(w.clairvoyant),  # A comrade's copy is also a second copy.
                 -speed_of(w, self._now),
             ),
         )
         takers: list[Worker] = []
-        for worker in hungry:
+        for worker in unfilled:
             held = task.held.get(worker.writer, 0)
-            if (
-                len(takers) == BUSY_MAX
-                or takers
-                and held < task.held.get(takers[0].writer, 0)
-            ):
+            lacks_more = bool(takers) and held < task.held.get(takers[0].writer, 0)
+            if len(takers) == BUSY_MAX or lacks_more:
                 break
             missing = self._missing(task, worker)
             if self._would_run(worker, task.record) and all(

@@ -50,7 +50,8 @@ class Races:
         """Follow one change of the queue."""
         self.running.pop(record.key, None)
         if new is State.RUNNING and record.needs.allows_copies:
-            self.running[record.key], caller = record, record.needs.submitter
+            self.running[record.key] = record
+            caller = record.needs.submitter
             self._copiers.add(caller.node if caller and not record.needs.race else "")
         elif not self.running:
             self._copiers.clear()
@@ -68,7 +69,8 @@ class Races:
         idle.sort(key=lambda w: (-context.speed_of(w, now), -w.free().cores, w.name))
         late = sorted(self._originals(idle), key=lambda o: (-o[1].left_s, o[0].record))
         for there, time in late:
-            record, (run_key,) = there.record, there.record.living()
+            record = there.record
+            (run_key,) = record.living()
             pairings = (Pairing(context, w, record, now) for w in idle)
             here = next((p for p in pairings if self._would_copy(p, there, time)), None)
             if here is not None and INPUTS.forbids(here):
@@ -105,7 +107,8 @@ class Races:
         record = here.record
         if not (self._is_spare(here) if record.needs.race else here.is_at_home):
             return False
-        theirs, ours = (context.speed_of(p.worker, p.now) for p in (there, here))
+        theirs = context.speed_of(there.worker, there.now)
+        ours = context.speed_of(here.worker, here.now)
         copy_s = context.speeds.expected_s(record, worker.name)
         copy_s = copy_s or 2 * time.age_s * theirs / ours  # as if it were half done
         is_due = record.needs.race and time.left_s >= FASTER * copy_s + GAIN_S
@@ -127,14 +130,19 @@ class Races:
         )
 
     def _is_spare(self, here: Pairing) -> bool:
-        """An unsealed copy needs a new machine, for which no task waits."""
+        """Return whether an unsealed copy may use a worker.
+
+        It needs a machine that has not run the task, and for which no task waits.
+        """
         context = self._context
         worker = here.worker
         runs = here.record.runs.values()
         tried = {r.worker for r in runs if "at" in r.detail or r.phase < Phase.LOST}
         if not context.is_settled or any(w.writer in tried for w in worker.machine):
             return False
-        return not any(context.fits(worker, task) for task in context.next_in_line())
+        return not any(
+            context.fits(worker, task) for task in context.first_of_each_group()
+        )
 
     def to_take_back(self) -> Iterator[tuple[Worker, str]]:
         """Yield the runs that mostly wait for files, if an idle core is sooner."""
@@ -145,10 +153,10 @@ class Races:
         promised: Counter[Worker] = Counter()  # idle slots
         for run_key, worker in sorted(runs.items()):
             record = worker.runs[run_key]
-            forecast = _may_take_back(record) and context.end_times.forecast(
-                record, now
-            )
-            if not forecast or context.lines.waiting(record):
+            if not _may_take_back(record):
+                continue
+            forecast = context.end_times.forecast(record, now)
+            if not forecast or context.groups.waiting(record):
                 continue
             left_s = forecast.left_s(worker, run_key) - GAIN_S
             for other in (w for w in workers if w is not worker):

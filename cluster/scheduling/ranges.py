@@ -3,7 +3,7 @@
 A *range* is short tasks of one job that take turns on the same cores. They are granted,
 mounted, stored, replicated and delivered together, so they share those costs. Each has
 a run of its own. The first one `leads`; the others are `behind` it, and their tasks
-count as waiting, although they are in no line.
+count as waiting, although they are in no group.
 
 A worker reports a range's ends together. If the range is late, the worker announces the
 run in progress, which is an ordinary one from then on, and returns the unstarted ones.
@@ -33,8 +33,8 @@ LENGTH_MAX, GROWTH = 200, 8
 SMALL_S = 0.05  # Halving a range of less work costs more than it evens out.
 BETWEEN_S = 0.001  # from the end of a task to the start of the next
 NEWS_WEIGHT = 0.1  # of the latest run, in the mean
-RETURNS_MAX = 3  # Each adds a run to the task's record.
-JOBS_MAX = 8  # whose strides are remembered, for each worker
+RETURNS_MAX = 3  # a task with this many runs stays out of ranges
+JOBS_MAX = 8  # jobs for which each worker keeps a RangeHistory
 STRETCH_MIN, STRETCH_MAX = 2.0, 4.0
 
 
@@ -59,19 +59,16 @@ def note_end(worker: Worker, record: Record, run: Run) -> None:
     submitter = record.needs.submitter
     if not (record.label and submitter):
         return
-    range_history = range_histories.pop(record.label, RangeHistory())
+    history = range_histories.pop(record.label, RangeHistory())
     # At home a failure is the task's own. Elsewhere it may be the machine's.
     is_sound = run.is_good or submitter.node == worker.lasting_id
     if run.phase is Phase.ENDED and is_sound:
-        weight = max(1 / (range_history.ended + 1), NEWS_WEIGHT)
-        change_s = weight * (run.detail.get("took", 0.0) - range_history.mean_s)
-        range_histories[record.label] = RangeHistory(
-            range_history.ended + 1, range_history.mean_s + change_s
-        )
-    elif run.phase is Phase.ENDED and range_history.ended > 1:
-        range_histories[record.label] = range_history._replace(
-            ended=range_history.ended // 2
-        )
+        ended = history.ended + 1
+        weight = max(1 / ended, NEWS_WEIGHT)
+        change_s = weight * (run.detail.get("took", 0.0) - history.mean_s)
+        range_histories[record.label] = RangeHistory(ended, history.mean_s + change_s)
+    elif run.phase is Phase.ENDED and history.ended > 1:
+        range_histories[record.label] = history._replace(ended=history.ended // 2)
     if len(range_histories) > JOBS_MAX:
         del range_histories[next(iter(range_histories))]
 
@@ -108,13 +105,17 @@ def length_for(pairing: Pairing) -> int:
         )
 
     total = sum([w.cores * rate_of(w) for w in context.workers.values() if w.is_open])
-    share = context.lines.waiting(record) * record.needs.cores * rate_of(worker) / total
+    waiting_cores = context.groups.waiting(record) * record.needs.cores
+    share = waiting_cores * rate_of(worker) / total
     wanted = max(ceil(share / 2), int(SMALL_S / task_s))
     return max(min(wanted, int(share), most), 1)
 
 
 def followers(head: Pairing, candidates: Iterable[Record], count: int) -> list[Record]:
-    """Return up to `count` of some tasks of a line, to run behind one of that line."""
+    """Return up to `count` of the candidates, to run in a range behind `head`.
+
+    The candidates must be in the same waiting group as the task of `head`.
+    """
     context = head.context
     worker = head.worker
     first = head.record
@@ -133,5 +134,5 @@ def followers(head: Pairing, candidates: Iterable[Record], count: int) -> list[R
     return found
 
 
-# The other rules are the same for a whole line, and the first task has passed them.
-_FOR_A_FOLLOWER = [rule for rule in (*FIT, *HISTORY) if not rule.is_for_whole_line]
+# The other rules are the same for a whole group, and the first task has passed them.
+_FOR_A_FOLLOWER = [rule for rule in (*FIT, *HISTORY) if not rule.is_for_whole_group]

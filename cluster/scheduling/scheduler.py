@@ -50,7 +50,7 @@ from cluster.scheduling.end_times import EndTimes, is_open_ended
 from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.spare_room import SpareRoom
 from cluster.scheduling.speeds import Speeds
-from cluster.scheduling.waiting_groups import Party, WaitingGroup, job_for_turns
+from cluster.scheduling.waiting_groups import OwnerGroups, WaitingGroup, job_for_turns
 from records.ended import CauseKind, was_returned
 from records.keys import run_order
 from records.record import (
@@ -67,13 +67,13 @@ from records.submitter import DIRECTORY_NAME
 from records.ways import Way
 from taskqueue import Queue
 
-PATIENCE_S = 60.0  # a big task may be overtaken, or a retry wait for another node
+PATIENCE_S = 60.0  # how long a big task is overtaken, or a retry awaits a node
 REFUSED_FIRST_S, REFUSED_MOST_S = 1.0, 600.0
 LOSSES_MAX = 5  # attempts that lost their worker before a task is given up, as in Slurm
 RUNS_MOST = 300  # of one task; each refusal adds one
 CHOICES = 64  # tasks with their inputs at hand, among which a worker chooses
 
-# `_candidates` has seen to the inputs.
+# The rules that a grant must pass. INPUTS is absent, because `_candidates` checks it.
 FOR_A_GRANT = (*FIT, *HISTORY, *ROOM, SPEED, PROGRAMS)
 
 
@@ -86,7 +86,8 @@ class Scheduler(Backlog):
         self.speeds = Speeds()
         self.room = SpareRoom(self)
         self.end_times = EndTimes(self)
-        self.passed: dict[str, float] = {}  # task -> since when others pass it
+        # A task's key -> since when it has been overtaken.
+        self.passed: dict[str, float] = {}
         # The latest worker that is not permanent. The next one will have its software.
         self.last_temporary: Worker | None = None
         self._by_lasting_id: dict[str, Worker] = {}
@@ -222,36 +223,42 @@ class Scheduler(Backlog):
         return record
 
     def _first_of_all(self, worker: Worker, now: float) -> Record | None:
+        """Return the task with the best rank of those that may go to a worker."""
         if worker.is_full():
             return None
         kept = self._kept_tasks(worker)
-        rank = self.lines.rank
+        rank = self.groups.rank
         found: list[Record] = []
-        for bound, party in self.lines.parties_in_turn():
+        for bound, owner_groups in self.groups.owners_in_turn():
             if found and min(map(rank, found)) < bound:
                 break
-            record = self._first_in_party(worker, party, now)
+            record = self._first_of_owner(worker, owner_groups, now)
             if record is not None:
                 found.append(record)
         if found:
             return min(found, key=rank)
-        # It may not be their turn, but nothing else is allowed to start.
-        lines = (self.lines.by_shape[task.line] for task in kept if task.line)
-        return next(
-            filter(None, (self._first_for(worker, x, now) for x in lines)), None
-        )
+        # The tasks for which the machine is kept free may not have their turn, but
+        # nothing else is allowed to start.
+        for task in kept:
+            if task.group_shape:
+                group = self.groups.by_shape[task.group_shape]
+                record = self._first_for(worker, group, now)
+                if record is not None:
+                    return record
+        return None
 
-    def _first_in_party(
-        self, worker: Worker, party: Party, now: float
+    def _first_of_owner(
+        self, worker: Worker, owner_groups: OwnerGroups, now: float
     ) -> Record | None:
         best = None
-        place = self.lines.place
-        for bound, line in party:
+        place = self.groups.place
+        for bound, group in owner_groups:
             if best is not None and place(best) < bound:
                 break
-            if not all(self._may_pass(line, task) for task in self._kept_tasks(worker)):
+            kept = self._kept_tasks(worker)
+            if not all(self._may_pass(group, task) for task in kept):
                 break
-            record = self._first_for(worker, line, now)
+            record = self._first_for(worker, group, now)
             if record is not None and (best is None or place(record) < place(best)):
                 best = record
         return best
@@ -268,31 +275,33 @@ class Scheduler(Backlog):
         return tasks
 
     def _awaiting_room(self, key: str) -> Record | None:
+        """Return the task with this key, if it waits only for room on a worker."""
         task = self.queue.records.live.get(key)
-        is_ready = task and task.line and not self.lines.is_at_limit(task)
+        is_ready = task and task.group_shape and not self.groups.is_at_limit(task)
         return task if is_ready else None
 
-    def _may_pass(self, line: WaitingGroup, kept: Record) -> bool:
-        """Return whether a line may use a machine that is kept free for a task."""
-        first = line.first
-        if line.shape == kept.line or first.needs.priority > kept.needs.priority:
+    def _may_pass(self, group: WaitingGroup, kept: Record) -> bool:
+        """Return whether a group may use a machine that is kept free for a task."""
+        first = group.first
+        is_its_group = group.shape == kept.group_shape
+        if is_its_group or first.needs.priority > kept.needs.priority:
             return True
         # Others would have the turn whenever a core is free, and starve its job.
         is_same_job = job_for_turns(first) == job_for_turns(kept)
-        is_starving = not (is_same_job or self.lines.running(kept))
-        return not is_starving and self.lines.is_before(first, kept)
+        is_starving = not (is_same_job or self.groups.running(kept))
+        return not is_starving and self.groups.is_before(first, kept)
 
     def _first_for(
-        self, worker: Worker, line: WaitingGroup, now: float
+        self, worker: Worker, group: WaitingGroup, now: float
     ) -> Record | None:
-        """Return the first task of a line that may go to a worker."""
+        """Return the first task of a group that may go to a worker."""
         held = self.end_times.held_jobs(worker, now)
-        for record in self._candidates(worker, line, held, now):
+        for record in self._candidates(worker, group, held, now):
             pairing = Pairing(self, worker, record, now)
             job = job_for_turns(record)
             if FAILING.forbids(pairing) and not streaks.may_try_again(worker, job, now):
                 held.add(job)
-                if held >= line.by_job.keys():
+                if held >= group.by_job.keys():
                     break
                 continue
             rule = pairing.first_against(FOR_A_GRANT)
@@ -301,47 +310,47 @@ class Scheduler(Backlog):
             if rule in UNITS:
                 self._await_units(worker, record, now)
             elif rule in ROOM:
-                self._be_patient(worker, record, now)
+                self._keep_free_if_due(worker, record, now)
                 if worker.kept_for == record.key:
                     break
             if rule.covers_job:
                 held.add(job)
                 self.end_times.hold(pairing)
-            if rule.covers_line(pairing) or held >= line.by_job.keys():
+            if rule.covers_group(pairing) or held >= group.by_job.keys():
                 break
         return None
 
     def _candidates(
-        self, worker: Worker, line: WaitingGroup, held: set[str], now: float
+        self, worker: Worker, group: WaitingGroup, held: set[str], now: float
     ) -> Iterator[Record]:
-        """Yield tasks of a line whose inputs a worker has, but none of `held` jobs."""
-        if held >= line.by_job.keys():
+        """Yield tasks of a group whose inputs a worker has, but none of `held` jobs."""
+        if held >= group.by_job.keys():
             return
-        for record in self.end_times.early_tasks_for(worker, line.first, now):
+        for record in self.end_times.early_tasks_for(worker, group.first, now):
             if not INPUTS.forbids(Pairing(self, worker, record, now)):
                 yield record
-        if not line.shape.is_bulky:
-            yield from islice(line.job_by_job(held), SCAN)
+        if not group.shape.is_bulky:
+            yield from islice(group.job_by_job(held), SCAN)
             return
-        first = Pairing(self, worker, line.first, now)
+        first = Pairing(self, worker, group.first, now)
         rule = first.first_against(FIT)
-        if rule is None or not rule.covers_line(first):
-            at_hand = self._at_hand(worker, line, now)
+        if rule is None or not rule.covers_group(first):
+            at_hand = self._with_inputs_here(worker, group, now)
             yield from (each for each in at_hand if job_for_turns(each) not in held)
 
-    def _at_hand(
-        self, worker: Worker, line: WaitingGroup, now: float
+    def _with_inputs_here(
+        self, worker: Worker, group: WaitingGroup, now: float
     ) -> Iterator[Record]:
         """Yield tasks whose inputs a worker has: job by job, the least copied first."""
         inventory = self.inventory
-        shape = line.shape
-        versions = self.lines.version, inventory.version
+        shape = group.shape
+        versions = self.groups.version, inventory.version
         if worker.fruitless_scans.get(shape) == versions:
             return
         copied: list[tuple[tuple[int, int], int, Record]] = []
         has_any = False
-        first_turn = self.lines.turn_of(line.first)
-        for record in islice(line.upcoming(), SCAN):
+        first_turn = self.groups.turn_of(group.first)
+        for record in islice(group.upcoming(), SCAN):
             files = self.inputs.bulky[record.key]
             if record.needs.data.divisible:
                 has_any = True  # The answer also depends on the worker's free space.
@@ -350,7 +359,7 @@ class Scheduler(Backlog):
             elif not inventory.has_all(worker.writer, files):
                 continue
             has_any = True
-            turn = self.lines.turn_of(record)
+            turn = self.groups.turn_of(record)
             copies = min(len(inventory.copies(file.digest)) for file in files)
             if (copies == 1 and turn == first_turn) or record.key == worker.kept_for:
                 yield record
@@ -399,7 +408,7 @@ class Scheduler(Backlog):
             for other in self.workers.values()
         )
 
-    def _be_patient(self, worker: Worker, record: Record, now: float) -> None:
+    def _keep_free_if_due(self, worker: Worker, record: Record, now: float) -> None:
         """Keep a worker free for a task that has been overtaken for long enough."""
         key = record.key
         since = self.passed.setdefault(record.key, now)
@@ -407,12 +416,15 @@ class Scheduler(Backlog):
             if worker.kept_for == key:
                 worker.kept_for = ""
                 self.passed[key] = now
-        elif now - since >= PATIENCE_S and not self._has_forerunner(worker, record):
+        elif now - since >= PATIENCE_S and not self._runs_sibling(worker, record):
             if all(w.kept_for != key for w in self.workers.values()):
                 worker.kept_for = key
 
-    def _has_forerunner(self, worker: Worker, record: Record) -> bool:
-        """Return whether a like task of its job will leave it room on a worker."""
+    def _runs_sibling(self, worker: Worker, record: Record) -> bool:
+        """Return whether a worker runs a task of the same job and size as this one.
+
+        Its end will leave room for this task, so the worker need not be kept free.
+        """
         if not record.label or record.is_alone():
             return False
         siblings = (task for task in worker.runs.values() if task.label == record.label)
@@ -435,7 +447,7 @@ class Scheduler(Backlog):
         return task if Pairing(self, worker, task, now).passes(rules) else None
 
     def most_memory_for(self, record: Record) -> int:
-        """Return the memory of the largest worker of ours that could run a task."""
+        """Return the memory of the largest permanent worker that could run a task."""
         own = (w for w in self.workers.values() if w.is_open and w.is_permanent)
         return max((w.memory for w in own if self.fits(w, record)), default=0)
 
@@ -502,12 +514,13 @@ class Scheduler(Backlog):
         """Return the tasks that a worker should get in one range with a task."""
         count = ranges.length_for(head) - 1
         record = head.record
-        if not count or record.line is None or self.is_failing(head.worker, record):
+        shape = record.group_shape
+        if not count or shape is None or self.is_failing(head.worker, record):
             return []
-        line = self.lines.by_shape[record.line]
-        tasks: Iterable[Record] = line.by_job[job_for_turns(record)].tasks
-        if line.shape.is_bulky:
-            tasks = self._at_hand(head.worker, line, head.now)
+        group = self.groups.by_shape[shape]
+        tasks: Iterable[Record] = group.by_job[job_for_turns(record)].tasks
+        if group.shape.is_bulky:
+            tasks = self._with_inputs_here(head.worker, group, head.now)
         return ranges.followers(head, takewhile(self.is_unblocked, tasks), count)
 
     def grant(
@@ -520,12 +533,12 @@ class Scheduler(Backlog):
     ) -> None:
         """Add a run of a task, or a range. A second copy names its `original`."""
         terms = self._terms(worker, tasks[0], now)
-        place: dict[str, object] = {"original": original} if original else {}
+        role: dict[str, object] = {"original": original} if original else {}
         if original and not tasks[0].needs.race:
-            place["sealed"] = True
+            role["sealed"] = True
         if tasks[1:]:
-            place["leads"] = ranges.work_s(Pairing(self, worker, tasks[0], now))
-        first = self._add_run(tasks[0], worker, ballot, {**terms, **place})
+            role["leads"] = ranges.work_s(Pairing(self, worker, tasks[0], now))
+        first = self._add_run(tasks[0], worker, ballot, {**terms, **role})
         for record in tasks[1:]:
             self._add_run(record, worker, ballot, {**terms, "behind": first})
 

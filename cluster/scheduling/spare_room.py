@@ -17,15 +17,15 @@ JOBS_MAX = 100  # whose answers are remembered
 class RoomForJob(NamedTuple):
     """Where the inputs of a job's unfinished tasks fit."""
 
-    uncopied_bytes: int  # that no other comrade has or is getting
-    is_enough: bool  # for those, on the others together
+    uncopied_bytes: int  # the bytes that no other comrade has or is getting
+    is_enough: bool  # Those bytes fit on the other comrades together.
     is_known: bool  # All have measured their disks.
-    for_all: frozenset[str]  # the writers of those that could each hold all of them
-    until: float
+    for_all: frozenset[str]  # the writers of the comrades that could hold all inputs
+    until: float  # when this answer expires
 
 
 class SpareRoom:
-    """One comrade's answers. A job that is not large always has room."""
+    """Computes and caches each job's RoomForJob. Only a large job can lack room."""
 
     def __init__(self, backlog: Backlog) -> None:
         self._backlog = backlog

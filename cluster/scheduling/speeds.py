@@ -27,7 +27,7 @@ from records.series import series_of
 SHORTEST_S = 0.25  # jobs with only shorter runs measure mostly the cost of starting
 START_S = 0.01  # that cost, of each run
 SAMPLES_MIN = 2  # of one job on one node; a single one may just be a long task
-JOBS_MAX, STORED_MAX = 32, 8  # that are remembered; across a restart
+JOBS_MAX, STORED_MAX = 32, 8  # jobs that are remembered, and stored across a restart
 MEMORY_S = 6 * 3600.0  # after this a job is forgotten, so a slow node is tried again
 REFIT_S = 0.25  # the model is fitted at most this often
 ROUNDS = 12  # of alternating between sizes and slownesses
@@ -38,7 +38,8 @@ TIMING_ERROR = 3.0  # the most by which other load is taken to slow the fixed wo
 CONTENTION = 3.0  # A run also waits for a processor that its node and view are using.
 HALF = 0.5  # a run that waits for more of its time "mostly" waits
 
-_DIGITS, _WORD = re.compile("[0-9]+"), re.compile(r"[^\W_]+")
+_DIGITS = re.compile("[0-9]+")
+_WORD = re.compile(r"[^\W_]+")
 USUAL_PROCESSOR = Processor()
 
 
@@ -84,7 +85,7 @@ class Samples:
 
 
 class JobSpeeds:
-    """What one job has shown."""
+    """The durations of one job's runs, by node. `line` identifies its command line."""
 
     def __init__(self, line: str) -> None:
         self.line = line
@@ -215,7 +216,9 @@ class Speeds:
         except ValueError:
             return
         for number, job in enumerate(jobs):
-            self._jobs[str(number)], job.updated, self._has_news = job, now, True
+            self._jobs[str(number)] = job
+            job.updated = now
+            self._has_news = True
 
     # --- estimates --------------------------------------------------------------------
 

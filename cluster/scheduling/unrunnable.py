@@ -30,12 +30,12 @@ from records.record import Checking, Record, Shape, State
 
 AWAY_S = 20.0  # a check waits this long for a last resort that is off or paused
 REPORT_S = 2.0  # for all nodes to report which conditions hold there
-REVIEW_S = 0.5  # between two looks at all lines
+REVIEW_S = 0.5  # between two looks at all groups
 NAMED_MAX = 3  # machines in a cause
 
 
 class UnrunnableTasks:
-    """One leader's patience with such tasks."""
+    """Upholds uncheckable failures, and gives up tasks that no machine can run."""
 
     def __init__(self, scheduler: Scheduler, members: Membership, owner: Owner) -> None:
         self._scheduler = scheduler
@@ -47,7 +47,7 @@ class UnrunnableTasks:
     def close(self) -> None:
         """Uphold and give up what is due."""
         self._uphold()
-        if not self._scheduler.is_settled:  # A line may hold tasks that could run.
+        if not self._scheduler.is_settled:  # A group may hold tasks that could run.
             self._owner.turn_by(self._owner.now)
         elif not self._scheduler.ready:
             self._stuck_since = {}
@@ -95,20 +95,23 @@ class UnrunnableTasks:
         now = self._owner.now
         former = self._stuck_since
         self._stuck_since = {}
-        for line in scheduler.lines.in_turn():
-            shape = line.shape
-            cause = self._dead_end(line.first) if line.open and shape.demands else ""
+        for group in scheduler.groups.in_turn():
+            shape = group.shape
+            if not (group.open and shape.demands):
+                continue
+            cause = self._why_unrunnable(group.first)
             if not cause:
                 continue
             since = self._stuck_since[shape] = former.get(shape, now)
             if self._owner.is_due(since + REPORT_S):
-                for record in list(islice(line.upcoming(), SCAN)):
-                    own = self._dead_end(record) or cause  # It may name another path.
+                for record in list(islice(group.upcoming(), SCAN)):
+                    # Each task's own cause may name another path.
+                    own = self._why_unrunnable(record) or cause
                     scheduler.queue.change(record.key, "given_up", own)
                 self._review_at = now
                 self._owner.turn_by(now)
 
-    def _dead_end(self, record: Record) -> str:
+    def _why_unrunnable(self, record: Record) -> str:
         """Return why no machine will ever run a task, or ''."""
         pairings = self._pairings(record)
         resort = next((p for p in pairings if p.is_at_home), None)
@@ -130,7 +133,7 @@ class UnrunnableTasks:
 
     def _limit_of_views(self, record: Record) -> list[str]:
         findings = self._scheduler.verdicts.findings(record)
-        finding = findings and findings.avoided.get(ANY_VIEW)
+        finding = findings.avoided.get(ANY_VIEW) if findings else None
         return [finding.void] if finding else []
 
     def _may_be_away(self, record: Record) -> bool:

@@ -60,14 +60,14 @@ from records.ways import Way, way_of
 QUICK_S = 10.0  # a program that does not suit a machine fails sooner than this
 ILLEGAL_INSTRUCTION = 128 + 4  # a shell's exit code after SIGILL
 NOT_FOUND = 127  # a shell's exit code for a missing program
-DOUBTS_MAX = 3  # unchecked failures, after which a job waits before it uses their cause
+DOUBTS_MAX = 3  # a blame is avoided for now after so many unchecked failures
 
 
-# Blames, besides a node's lasting id and a system.
+# Besides a node's lasting id and a system, these values can be blamed.
 ELSEWHERE = "any machine but the caller's"
 ANY_VIEW = "any view"
-# Only for a pool's calls. python/leoronic/inputs/call_files.py has all five as
-# Workaround.
+# The next three are used only for a pool's calls. All five are repeated as Workaround
+# in python/leoronic/inputs/call_files.py.
 COPY_AT_HOME = "a copy on the caller's machine"
 CALLERS_PROGRAMS = "the caller's programs"
 MONITOR = "the monitor"
@@ -88,8 +88,8 @@ class RunDecision(NamedTuple):
 
     evidence: Evidence = NO_EVIDENCE
     is_repeated: bool = False  # It is handed back, and does not count as an attempt.
-    cause: str = ""  # of its failure, if it is void and yet not repeated
-    exit: int = 0  # likewise, if not its own
+    cause: str = ""  # the cause of its failure, if it is void but not repeated
+    exit: int = 0  # in that case, an exit code that replaces its own
 
 
 def verdict_on(
@@ -111,7 +111,8 @@ def verdict_on(
         if end.exit != ILLEGAL_INSTRUCTION or not is_foreign:
             return RunDecision()
         why = TOO_OLD + "the script's packages"
-        return RunDecision(Evidence(void=why, blame=_programs_in(way, machine)), True)
+        evidence = Evidence(void=why, blame=_programs_in(way, machine))
+        return RunDecision(evidence, is_repeated=True)
     is_exempt = submitter.is_for_one_machine or machine == submitter.node
     if is_exempt or not submitter.may_repeat or way is Way.LOCAL:
         return RunDecision()
@@ -119,6 +120,7 @@ def verdict_on(
 
 
 def _suspicion(end: Ended, submitter: Submitter, offer: Offer, way: Way) -> Evidence:
+    """Return the evidence, if any, that a failure was caused by its machine."""
     machine = offer["lasting_id"]
     processor = Evidence(sign="an older processor", blame=_programs_in(way, machine))
     is_quick = end.took <= QUICK_S and way is not Way.FULL
@@ -148,8 +150,9 @@ def _verdict_on_processor(
 ) -> RunDecision:
     why = TOO_OLD + program
     if submitter.is_for_one_machine or not submitter.may_repeat:
-        return RunDecision(Evidence(void=why), False, why, ILLEGAL_INSTRUCTION)
-    return RunDecision(Evidence(void=why, blame=_programs_in(way, machine)), True)
+        return RunDecision(Evidence(void=why), cause=why, exit=ILLEGAL_INSTRUCTION)
+    evidence = Evidence(void=why, blame=_programs_in(way, machine))
+    return RunDecision(evidence, is_repeated=True)
 
 
 def _verdict_on_void(
@@ -159,8 +162,8 @@ def _verdict_on_void(
     if kind in (Lack.PROGRAM, Lack.PATH):
         evidence = Evidence(lack=what, blame=_blame_for(kind, machine))
         if submitter.may_repeat or kind is Lack.PATH:
-            return RunDecision(evidence, True)
-        return RunDecision(evidence, False, f"the machine lacks {what}", NOT_FOUND)
+            return RunDecision(evidence, is_repeated=True)
+        return RunDecision(evidence, cause=f"the machine lacks {what}", exit=NOT_FOUND)
     evidence = Evidence(void=what)
     if kind is Lack.FILE:
         evidence = Evidence(void=f"it needs {what}, which was not sent", missed=what)
@@ -173,8 +176,8 @@ def _verdict_on_void(
         evidence = Evidence(void=what, blame=blame)
     is_stranded = kind is Lack.ROOM and submitter.is_for_one_machine
     if kind is Lack.VERSION or is_stranded or not submitter.may_repeat:
-        return RunDecision(Evidence(void=evidence.void), False, evidence.void)
-    return RunDecision(evidence, True)
+        return RunDecision(Evidence(void=evidence.void), cause=evidence.void)
+    return RunDecision(evidence, is_repeated=True)
 
 
 def _blame_for(kind: Lack, machine: str, is_at_home: bool = False) -> str:
@@ -191,14 +194,17 @@ class CallCase(NamedTuple):
     is_certain: bool  # Otherwise its result may be right all the same.
     machine: str
     is_at_home: bool  # It has run on the machine of its script.
-    machines: Sequence[str]  # that the pool may use
-    home: str  # the script's, if it is one of them
+    machines: Sequence[str]  # all machines that the pool may use
+    home: str  # the script's machine, if it is one of them
     avoided: Sequence[str]  # the blames with which it has run
-    may_run_in_place: bool  # in the script's directory itself
+    may_run_in_place: bool  # It may run in the script's directory itself.
 
 
 class CallDecision(NamedTuple):
-    """With `blames`, a call runs again. Otherwise it fails, or gets a warning."""
+    """What becomes of a pool's call that has lacked something.
+
+    With `blames`, the call runs again. Otherwise it fails, or gets a warning.
+    """
 
     blames: Sequence[str] = ()
     is_failure: bool = False
@@ -236,7 +242,10 @@ def _blames_of(case: CallCase) -> list[str]:
 
 
 def _evidence_of_absence(void: Void, grant: Detail) -> Evidence:
-    """Only a run that began without the caller is sure to have had the last trace."""
+    """Return the evidence for a run that needed its absent caller.
+
+    Only a run that began without the caller is sure to have had the last trace.
+    """
     has_trace = "trace" in grant
     awaits = ""
     if void.kind is Lack.CALLERS_FILE:
@@ -264,10 +273,11 @@ class Findings:
         self.avoided: dict[str, Finding] = {}  # by blame: a lasting id or a system
         self.unchecked: dict[str, Record] = {}  # the tasks with open suspects, by key
         self.has_own_failure = False
-        self.recorders: set[str] = set()  # the keys of the tasks that showed all this
-        self.restrictions = UNRESTRICTED  # of the tasks that have no open suspect
+        self.task_keys: set[str] = set()  # the keys of the tasks whose runs are in it
+        self.restrictions = UNRESTRICTED  # for the tasks that have no open suspect
         self.checked = ""  # the key of the task that the last resort is to run
-        self.uncheckable_since: float | None = None  # as a leader has seen it
+        # Since when a leader sees no way to check.
+        self.uncheckable_since: float | None = None
 
     def learn(self, record: Record) -> None:
         """Take in the runs of one task."""
@@ -279,7 +289,7 @@ class Findings:
             is_void = run.evidence.blame and not run.evidence.sign
             if is_void or (is_cleared and run.is_suspect):
                 self.avoided.setdefault(run.evidence.blame, _finding(run))
-        self.recorders.add(record.key)
+        self.task_keys.add(record.key)
         self.unchecked[record.key] = record
 
     def conclude(self) -> None:
@@ -303,13 +313,14 @@ class Findings:
 class Verdicts:
     """The findings of all jobs that have any.
 
-    `on_news` is called with a task of a job and the keys of the tasks whose standing
-    may have changed, or None if that is the whole job.
+    `on_news` is called with a task of a job and the keys of the tasks whose
+    restrictions may have changed, or None if that is the whole job.
     """
 
     def __init__(self, on_news: Callable[[Record, list[str] | None], None]) -> None:
         self._jobs: dict[Hashable, Findings] = {}
-        self._checking: dict[Findings, None] = {}  # those with unchecked tasks
+        # The findings that have unchecked tasks.
+        self._checking: dict[Findings, None] = {}
         self._on_news = on_news
 
     def on_change(self, record: Record, is_gone: bool) -> None:
@@ -322,7 +333,7 @@ class Verdicts:
         before = findings.restrictions
         affected = list(findings.unchecked)
         if is_gone:
-            findings.recorders.discard(record.key)
+            findings.task_keys.discard(record.key)
             findings.unchecked.pop(record.key, None)
         else:
             findings.learn(record)
@@ -330,9 +341,9 @@ class Verdicts:
         self._checking.pop(findings, None)
         if findings.unchecked:
             self._checking[findings] = None
-        if not findings.recorders:
+        if not findings.task_keys:
             del self._jobs[_job_of(record)]
-        is_general = findings.restrictions != before or not findings.recorders
+        is_general = findings.restrictions != before or not findings.task_keys
         self._on_news(record, None if is_general else affected)
 
     def findings(self, record: Record) -> Findings | None:
@@ -373,7 +384,10 @@ class Verdicts:
 
 
 def _job_of(record: Record) -> Hashable:
-    """A retry starts afresh, because the user may have installed what was missing."""
+    """Return the key under which the findings of a task's job are kept.
+
+    A retry starts afresh, because the user may have installed what was missing.
+    """
     retried_at = record.added if record.origin else 0.0
     return record.label or record.key, demands_of(record.needs.submitter), retried_at
 
@@ -390,7 +404,10 @@ def _finding(run: Run) -> Finding:
     detail = run.detail
     evidence = run.evidence
     cause = detail.get("cause") or f"exit {detail.get('exit')}"
-    lack = evidence.lack
-    void = evidence.void
-    sign = evidence.sign
-    return Finding(detail.get("node", ""), lack, void, sign, cause)
+    return Finding(
+        node=detail.get("node", ""),
+        lack=evidence.lack,
+        void=evidence.void,
+        sign=evidence.sign,
+        cause=cause,
+    )

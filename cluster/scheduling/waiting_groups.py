@@ -8,10 +8,11 @@
 All seven-field tasks are one job, and among themselves only 1 and 4 count. The other
 tasks without a label are one job for each owner and each value of --at-most.
 
-Tasks that ask the same of a worker (their Shape) wait in one *line*, which has a *lane*
-for each job. The lines of one owner, or those of all seven-field tasks, are a *party*.
-Lanes and lines are kept sorted, so the next task is found as quickly among 1,000 jobs
-as among two. A lane is *closed* while its job has reached --at-most.
+Tasks that ask the same of a worker (their Shape) wait in one WaitingGroup, which has a
+JobTasks for each job. The groups are listed by owner; here all seven-field tasks count
+as having one owner. Both levels are kept sorted, so the next task is found as quickly
+among 1,000 jobs as among two. A JobTasks is *closed* while its job has reached
+--at-most, and *open* otherwise.
 """
 
 from __future__ import annotations
@@ -23,50 +24,50 @@ from typing import Collection, Iterable, Iterator, List, Tuple
 
 from records.record import LIVING, UNFINISHED, Record, Shape, State
 
-SEVEN_FIELDS = ""  # as the name of a party and of a job
+SEVEN_FIELDS = ""  # stands for the owner and the job of all seven-field tasks
 
 # -priority, is_foreign; cores and last turn, of the owner and of the job; order, key
 Rank = Tuple[int, bool, int, int, int, int, int, str]
-Party = List[Tuple[Rank, "WaitingGroup"]]
+OwnerGroups = List[Tuple[Rank, "WaitingGroup"]]
 
 
-def party_of(record: Record) -> str:
-    """Return the name of the party in which a task waits."""
+def owner_for_turns(record: Record) -> str:
+    """Return the owner under which a task's waiting group is listed."""
     return record.owner if record.needs.has_workspace else SEVEN_FIELDS
 
 
 def job_for_turns(record: Record) -> str:
-    """Return what the tasks have in common that share their turns."""
+    """Return the name of the job with which a task shares its turns."""
     if not record.needs.has_workspace:
         return SEVEN_FIELDS
     return record.label or f"{record.owner} {record.needs.at_most}"
 
 
 class Share:
-    """What one owner, or one job, has of the cluster."""
+    """How much of the cluster one owner, or one job, is using."""
 
     __slots__ = "tasks runs cores turn by_job".split()
 
     def __init__(self) -> None:
-        self.tasks = 0  # that are unfinished, or are still being stopped
+        self.tasks = 0  # those that are unfinished, or are still being stopped
         self.runs = self.cores = 0
         self.turn = 0  # when it last got a core, counted in grants
-        self.by_job: dict[JobTasks, None] = {}  # whose places depend on it
+        self.by_job: dict[JobTasks, None] = {}  # the JobTasks whose order depends on it
 
 
 NO_SHARE = Share()
 
 
 class JobTasks:
-    """The tasks of one job in one line, by age."""
+    """The tasks of one job in one group, by age."""
 
-    __slots__ = "line job tasks place".split()
+    __slots__ = "group job tasks place".split()
 
-    def __init__(self, line: WaitingGroup, job: Share) -> None:
-        self.line = line
+    def __init__(self, group: WaitingGroup, job: Share) -> None:
+        self.group = group
         self.job = job
         self.tasks: deque[Record] = deque()
-        self.place: Rank | None = None  # in its line; None while it is closed
+        self.place: Rank | None = None  # its rank in its group; None while it is closed
 
 
 class WaitingGroup:
@@ -77,17 +78,17 @@ class WaitingGroup:
     def __init__(self, shape: Shape) -> None:
         self.shape = shape
         self.by_job: dict[str, JobTasks] = {}  # by job
-        self.open: list[tuple[Rank, JobTasks]] = []  # sorted
+        self.open: list[tuple[Rank, JobTasks]] = []  # its open JobTasks, sorted
 
     @property
     def first(self) -> Record:
-        """The task whose turn it is. Some lane must be open."""
+        """The task whose turn it is. The group must have an open JobTasks."""
         return self.open[0][1].tasks[0]
 
     def job_by_job(self, skipped: Collection[str] = ()) -> Iterator[Record]:
-        """Yield the tasks of the open lanes by their claim to the next core.
+        """Yield the tasks of the open jobs, first those of the job whose turn it is.
 
-        A lane is left as soon as its job is among the `skipped`.
+        A job is left as soon as it is in `skipped`, which may grow meanwhile.
         """
         for _, job_tasks in self.open:
             for task in job_tasks.tasks:
@@ -96,7 +97,7 @@ class WaitingGroup:
                 yield task
 
     def upcoming(self) -> Iterator[Record]:
-        """Yield the tasks of the open lanes as they would start on an idle cluster."""
+        """Yield the tasks of the open jobs as they would start on an idle cluster."""
         return iter(self.open[0][1].tasks) if len(self.open) == 1 else self._in_turns()
 
     def _in_turns(self) -> Iterator[Record]:
@@ -112,13 +113,14 @@ class WaitingGroup:
 
 
 class WaitingGroups:
-    """All lines, and the shares that decide their order."""
+    """All waiting groups, and the shares that decide their order."""
 
     def __init__(self) -> None:
         self.by_shape: dict[Shape, WaitingGroup] = {}
-        self.parties: dict[str, Party] = {}  # the lines with an open lane, sorted
-        self.count = 0  # of the tasks in all lines
-        self.version = 0  # grows with every change of a line
+        # The groups that have an open JobTasks, sorted.
+        self.by_owner: dict[str, OwnerGroups] = {}
+        self.count = 0  # of the tasks in all groups
+        self.version = 0  # grows with every change of a group
         self._owners: dict[str, Share] = {}
         self._jobs: dict[str, Share] = {}
         self._runs: dict[str, int] = {}  # task -> its live runs, if it has any
@@ -127,13 +129,13 @@ class WaitingGroups:
     # --- the order --------------------------------------------------------------------
 
     def rank(self, record: Record) -> Rank:
-        """Return what orders tasks of different parties; the smallest goes first."""
+        """Return the sort key among tasks of different owners; the least is first."""
         owner = self._owners[record.owner]
         job = self._jobs[job_for_turns(record)]
         return _rank(record, owner, job)
 
     def place(self, record: Record) -> Rank:
-        """Return what orders the tasks of one party."""
+        """Return the sort key among the tasks of one owner."""
         return _rank(record, NO_SHARE, self._sorting_share(job_for_turns(record)))
 
     def turn_of(self, record: Record) -> tuple[int, int]:
@@ -145,24 +147,27 @@ class WaitingGroups:
         return NO_SHARE if job == SEVEN_FIELDS else self._jobs[job]
 
     def is_before(self, one: Record, other: Record) -> bool:
-        """Return whether one task in a line has its turn before another."""
-        order = self.place if party_of(one) == party_of(other) else self.rank
+        """Return whether one waiting task has its turn before another."""
+        is_same_owner = owner_for_turns(one) == owner_for_turns(other)
+        order = self.place if is_same_owner else self.rank
         return order(one) < order(other)
 
-    def parties_in_turn(self) -> list[tuple[Rank, Party]]:
-        """Return the parties, each with the best rank that a task of it can have."""
-        return sorted(
-            (
-                party[0][0] if name == SEVEN_FIELDS else self.rank(party[0][1].first),
-                party,
-            )
-            for name, party in self.parties.items()
-        )
+    def owners_in_turn(self) -> list[tuple[Rank, OwnerGroups]]:
+        """Return each owner's groups, with the best rank that a task there can have."""
+        ranked = []
+        for owner, owner_groups in self.by_owner.items():
+            place, best = owner_groups[0]
+            bound = place if owner == SEVEN_FIELDS else self.rank(best.first)
+            ranked.append((bound, owner_groups))
+        return sorted(ranked)
 
     def in_turn(self) -> list[WaitingGroup]:
-        """Return the lines that have an open lane, best first."""
-        each = ([line for _, line in party] for party in self.parties.values())
-        return list(merge(*each, key=lambda line: self.rank(line.first)))
+        """Return the groups that have an open JobTasks, best first."""
+        each = (
+            [group for _, group in owner_groups]
+            for owner_groups in self.by_owner.values()
+        )
+        return list(merge(*each, key=lambda group: self.rank(group.first)))
 
     # --- shares -----------------------------------------------------------------------
 
@@ -171,11 +176,11 @@ class WaitingGroups:
         return self._jobs.get(job_for_turns(record), NO_SHARE).runs
 
     def job_tasks_of(self, record: Record) -> Iterable[JobTasks]:
-        """Return the lanes of a task's job; none for a seven-field task."""
+        """Return the JobTasks of a task's job; none for a seven-field task."""
         return self._jobs.get(job_for_turns(record), NO_SHARE).by_job
 
     def waiting(self, record: Record) -> int:
-        """Return how many tasks are in those lanes."""
+        """Return how many tasks of a task's job are in waiting groups."""
         return sum([len(job_tasks.tasks) for job_tasks in self.job_tasks_of(record)])
 
     def is_at_limit(self, record: Record) -> bool:
@@ -183,7 +188,7 @@ class WaitingGroups:
         return 0 < record.needs.at_most <= self.running(record)
 
     def on_change(self, record: Record, old: State | None, new: State | None) -> None:
-        """Count a task and its runs. One that no longer waits leaves its line."""
+        """Count a task and its runs. One that no longer waits leaves its group."""
         if new is not State.WAITING:
             self.move(record, None)
         before = self._runs.pop(record.key, 0)
@@ -195,10 +200,12 @@ class WaitingGroups:
             self._runs[record.key] = runs
         tasks = bool(runs or new in UNFINISHED) - bool(before or old in UNFINISHED)
         if tasks or runs != before:
-            self._turns += runs > before
-            change = tasks, runs - before, (runs - before) * record.needs.cores
-            self._count(self._owners, record.owner, *change)
-            self._count(self._jobs, job_for_turns(record), *change)
+            new_runs = runs - before
+            if new_runs > 0:
+                self._turns += 1
+            cores = new_runs * record.needs.cores
+            self._count(self._owners, record.owner, tasks, new_runs, cores)
+            self._count(self._jobs, job_for_turns(record), tasks, new_runs, cores)
 
     def _count(
         self, shares: dict[str, Share], name: str, tasks: int, runs: int, cores: int
@@ -218,25 +225,24 @@ class WaitingGroups:
     # --- entering and leaving ---------------------------------------------------------
 
     def move(self, record: Record, shape: Shape | None) -> None:
-        """Move a task to that line, or to none."""
-        former = record.line
-        record.line = shape
+        """Move a task to the group of that shape, or out of all groups."""
+        former = record.group_shape
+        record.group_shape = shape
         if former == shape:
             return
         self.version += 1
         if former is not None:
             self._leave(self.by_shape[former], record)
         if shape is not None:
-            line = self.by_shape.get(shape)
-            self._enter(
-                line or self.by_shape.setdefault(shape, WaitingGroup(shape)), record
-            )
+            if shape not in self.by_shape:
+                self.by_shape[shape] = WaitingGroup(shape)
+            self._enter(self.by_shape[shape], record)
 
-    def _enter(self, line: WaitingGroup, record: Record) -> None:
+    def _enter(self, group: WaitingGroup, record: Record) -> None:
         job = job_for_turns(record)
-        job_tasks = line.by_job.get(job)
+        job_tasks = group.by_job.get(job)
         if job_tasks is None:
-            job_tasks = line.by_job[job] = JobTasks(line, self._sorting_share(job))
+            job_tasks = group.by_job[job] = JobTasks(group, self._sorting_share(job))
             if job_tasks.job is not NO_SHARE:
                 job_tasks.job.by_job[job_tasks] = None
         insert_by_age(job_tasks.tasks, record)
@@ -244,39 +250,39 @@ class WaitingGroups:
         if job_tasks.tasks[0] is record:
             self._sort(job_tasks)
 
-    def _leave(self, line: WaitingGroup, record: Record) -> None:
+    def _leave(self, group: WaitingGroup, record: Record) -> None:
         job = job_for_turns(record)
-        job_tasks = line.by_job[job]
+        job_tasks = group.by_job[job]
         remove_by_age(job_tasks.tasks, record)
         self.count -= 1
         self._sort(job_tasks)
         if not job_tasks.tasks:
             job_tasks.job.by_job.pop(job_tasks, None)
-            del line.by_job[job]
-        if not line.by_job:
-            del self.by_shape[line.shape]
+            del group.by_job[job]
+        if not group.by_job:
+            del self.by_shape[group.shape]
 
     def _sort(self, job_tasks: JobTasks) -> None:
-        """Give a lane its place in its line, and the line its place in its party."""
-        line = job_tasks.line
-        self.version = self.version + 1
-        party = self.parties.setdefault(line.shape.party, [])
-        if line.open:
-            del party[bisect_left(party, (line.open[0][0], line))]
+        """Sort a JobTasks into its group, and that group among its owner's groups."""
+        group = job_tasks.group
+        self.version += 1
+        owner_groups = self.by_owner.setdefault(group.shape.owner, [])
+        if group.open:
+            del owner_groups[bisect_left(owner_groups, (group.open[0][0], group))]
         if job_tasks.place is not None:
-            del line.open[bisect_left(line.open, (job_tasks.place, job_tasks))]
+            del group.open[bisect_left(group.open, (job_tasks.place, job_tasks))]
         job_tasks.place = None
         if job_tasks.tasks and not self.is_at_limit(job_tasks.tasks[0]):
             job_tasks.place = _rank(job_tasks.tasks[0], NO_SHARE, job_tasks.job)
-            insort(line.open, (job_tasks.place, job_tasks))
-        if line.open:
-            insort(party, (line.open[0][0], line))
-        if not party:
-            del self.parties[line.shape.party]
+            insort(group.open, (job_tasks.place, job_tasks))
+        if group.open:
+            insort(owner_groups, (group.open[0][0], group))
+        if not owner_groups:
+            del self.by_owner[group.shape.owner]
 
 
 def _rank(record: Record, owner: Share, job: Share) -> Rank:
-    is_foreign = record.line is not None and record.line.is_foreign
+    is_foreign = record.group_shape is not None and record.group_shape.is_foreign
     shares = owner.cores, owner.turn, job.cores, job.turn
     return (-record.needs.priority, is_foreign, *shares, record.order, record.key)
 

@@ -34,7 +34,10 @@ def choose_way(
     restrictions: Restrictions = UNRESTRICTED,
     is_served: bool = True,
 ) -> WayChoice:
-    """Choose. `is_served`: the caller is connected, or the job's trace may suffice."""
+    """Choose the way in which a task would run on a worker.
+
+    `is_served` says that the caller is connected, or that the job's trace may suffice.
+    """
     submitter = needs.submitter
     if submitter is None or not submitter.serves_views:
         return NO_VIEWS

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from cluster.scheduling.backlog import Backlog
     from cluster.scheduling.scheduler import Scheduler
 
-SCAN_MAX = 2000  # tasks that are examined one by one, in a line or outside all lines
+SCAN_MAX = 2000  # tasks that are examined one by one, in a group or outside all groups
 NAMING = (ConditionKind.TAG, ConditionKind.IS, ConditionKind.ON)  # They choose nodes.
 NOT_READY = "waiting for other tasks or for input files"
 
@@ -56,7 +56,7 @@ async def borrowable(call: Call) -> None:
         else:
             if record.needs.at_most:
                 job = job_for_turns(record)
-                taken = counted_in[job] + core.scheduler.lines.running(record)
+                taken = counted_in[job] + core.scheduler.groups.running(record)
                 count = max(min(count, record.needs.at_most - taken), 0)
                 counted_in[job] += count
             tasks += count
@@ -82,9 +82,9 @@ def _own_names(core: Core) -> set[str]:
 
 def _ready(backlog: Backlog) -> Iterator[tuple[Record, int]]:
     """Yield the tasks that wait only for a node, each with the number like it."""
-    lines = backlog.lines.by_shape.values()
+    groups = backlog.groups.by_shape.values()
     for tasks in (
-        job_tasks.tasks for line in lines for job_tasks in line.by_job.values()
+        job_tasks.tasks for group in groups for job_tasks in group.by_job.values()
     ):
         # Only a task that has run differs from the others, and those are the oldest.
         tried = [record for record in islice(tasks, SCAN_MAX) if record.runs]
@@ -94,7 +94,7 @@ def _ready(backlog: Backlog) -> Iterator[tuple[Record, int]]:
     for key in set(islice(chain.from_iterable(backlog.wanted.values()), SCAN_MAX)):
         record = backlog.queue.records.live[key]
         on_queue = record.needs.queue_conditions
-        is_held = record.state is State.WAITING and record.line is None
+        is_held = record.state is State.WAITING and record.group_shape is None
         if is_held and all(backlog.is_met(c, record) for c in on_queue):
             yield record, 1
 

@@ -43,8 +43,8 @@ def fetchers_for(core: Core, records: Iterable[Record]) -> list[Worker]:
     for record in records:
         if record.state is State.RUNNING:
             of_runs.add(fetcher_of(core, record))
-        elif record.line:
-            ready[id(record.line)] = record
+        elif record.group_shape:
+            ready[id(record.group_shape)] = record
 
     def prepares(worker: Worker) -> bool:
         is_ahead = worker.is_open and not worker.fetching

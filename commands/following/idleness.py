@@ -103,7 +103,7 @@ class Idleness:
             idle_reason = _exclusion(core, pairing) or _delay(pairing)
             if idle_reason:
                 self._seconds.setdefault(worker.name, {}).setdefault(idle_reason, 0.0)
-                if record.line:
+                if record.group_shape:
                     self._current[worker.name] = idle_reason
 
     def explain(self, record: Record, active: set[str]) -> dict[IdleReason, list[str]]:
@@ -153,9 +153,11 @@ def idle_reasons_now(core: Core) -> dict[str, IdleReason]:
     """
     examples: dict[str, Record] = {}
     for record in islice(core.scheduler.unfinished, SEARCHED_MAX):
-        if record.line or record.label not in examples:
+        if record.group_shape or record.label not in examples:
             examples[record.label] = record
-    tasks = sorted(examples.values(), key=lambda record: not record.line)[:JOBS_MAX]
+    tasks = sorted(examples.values(), key=lambda record: not record.group_shape)[
+        :JOBS_MAX
+    ]
     idle_reasons = {}
     for worker in core.scheduler.workers.values() if tasks else ():
         is_ready = node_state(core, worker.node_id) == "ready"
@@ -229,7 +231,9 @@ def _delay(pairing: Pairing) -> IdleReason | None:
     """Say why a suitable machine does not get a task that is ready to start."""
     worker = pairing.worker
     record = pairing.record
-    if not record.line or not pairing.passes((*eligibility.PACING, eligibility.LOOKUP)):
+    if not record.group_shape or not pairing.passes(
+        (*eligibility.PACING, eligibility.LOOKUP)
+    ):
         return None
     if not pairing.passes(eligibility.ROOM):
         return BUSY

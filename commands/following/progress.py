@@ -98,8 +98,8 @@ class Progress:
         if call.caller.is_terminal(2) and left and not self._is_one_of_many:
             call.progress(self._line(left, is_running=states[State.RUNNING] > 0))
         self._log()
-        # The list is in reverse, so this keeps the first task of each line.
-        firsts = {id(r.line): r for r in left if r.state is State.WAITING}
+        # The list is in reverse, so this keeps the first task of each group.
+        firsts = {id(r.group_shape): r for r in left if r.state is State.WAITING}
         waiting = sorted(firsts.values())[:EXPLAINED_MAX]
         self._explain_standstill(waiting)
         for message in self._held.news(waiting):

@@ -113,7 +113,7 @@ async def _waiting(call: Call, tasks: TaskList) -> list[str]:
         needs = record.needs
         asks = needs.conditions, needs.cores, needs.memory, needs.storage
         history = record.key if record.runs else ""
-        kind = record.line, asks, history, bool(core.missing_files(record))
+        kind = record.group_shape, asks, history, bool(core.missing_files(record))
         if kind not in known and len(known) < REASONS_MAX:
             known[kind] = reasons.reason(core, record)
         if kind in known:

@@ -116,7 +116,9 @@ def _changes(
     """Yield the tasks whose status differs from `told`, and update that."""
     queue = core.queue
     waiting = 0
-    rivals = [r for r in core.scheduler.next_in_line() if r.label.name not in names]
+    rivals = [
+        r for r in core.scheduler.first_of_each_group() if r.label.name not in names
+    ]
     labels = [label for name in names for label in queue.jobs.get(name, ())]
     for key in (key for label in labels for key in queue.labels[label]):
         if key in told and State(told[key].state) not in UNFINISHED:

@@ -56,7 +56,7 @@ def test_the_fields_of_a_record_change_only_with_the_protocol_and_the_format():
 
 def test_every_field_of_a_record_is_encoded_or_known_to_be_local():
     encoded = {attribute for attribute, _ in encoding.FIELDS.values()}
-    local = {"state", "digest", "text", "same", "line"}
+    local = {"state", "digest", "text", "same", "group_shape"}
     assert set(record.Record.__slots__) == encoded | local
     assert set(needs.Needs._fields) == set(NEEDS)
     assert len(Submitter._fields) == len(SUBMITTER)

@@ -122,8 +122,13 @@ class Shared(Faulty):
         if self.has_races or not is_free_to_choose or record.state is not State.WAITING:
             return
         for other in records:
-            is_rival = other.line and other.command.endswith("plain") and not other.runs
-            if is_rival and other.line.is_foreign == record.line.is_foreign:
+            is_rival = (
+                other.group_shape and other.command.endswith("plain") and not other.runs
+            )
+            if (
+                is_rival
+                and other.group_shape.is_foreign == record.group_shape.is_foreign
+            ):
                 mine, theirs = record.owner, other.owner
                 is_fair = owners[mine] <= owners[theirs]
                 is_fair &= mine != theirs or jobs[record.label] <= jobs[other.label]

@@ -105,7 +105,7 @@ def test_nothing_is_remembered_of_jobs_that_have_left(bench):
     bench.step(bench.take(worker), Phase.ENDED, exit=0, peak=99 * M)
     bench.take(worker)
     bench.queue.purge(task.key for task in tasks)
-    held = {**vars(bench.scheduler.lines), **vars(bench.scheduler.peaks)}
+    held = {**vars(bench.scheduler.groups), **vars(bench.scheduler.peaks)}
     assert not any(each for each in held.values() if isinstance(each, dict))
 
 

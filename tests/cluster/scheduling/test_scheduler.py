@@ -310,7 +310,7 @@ def test_tasks_that_wait_for_a_tag_are_released_in_slices_and_in_order(monkeypat
     bench = Bench()
     tasks = [bench.add("x", GPU) for _ in range(105)]
     worker = bench.worker(cores=105, holds=[GPU])
-    assert len(bench.scheduler.lines.by_shape) == 1 and tasks[10].line is None
+    assert len(bench.scheduler.groups.by_shape) == 1 and tasks[10].group_shape is None
     bench.queue.change(tasks.pop(50).key, "deleted", True)
     assert [bench.take(worker) for _ in tasks] == tasks
 
