@@ -130,7 +130,7 @@ class Comrade(Machine[Core]):
         cookie = find_cookie(config, self.tell)
         if cookie:
             return cookie
-        networks = config.discovery and beacons.networks()
+        networks = beacons.networks() if config.discovery else ()
         found = beacons.find_cluster(config.port) if networks else ()
         if found:
             raise Misuse(_how_to_join(config, list(found)))
@@ -184,8 +184,8 @@ class Comrade(Machine[Core]):
             if problem.errno == errno.EADDRINUSE:
                 text += (
                     ". Stop the program that uses it, or set LEORONIC_PORT to another "
+                    "number on every node"
                 )
-                text += "number on every node"
             raise Quit(text) from None
 
     def run(self, on_ready: Callable[[str], object]) -> None:
@@ -237,10 +237,8 @@ class Comrade(Machine[Core]):
         self._searcher.begin_turn()
         queue = self.core.queue
         members = self.core.members
-        if (self._queue_version, self._members_version) != (
-            queue.version,
-            members.version,
-        ):
+        has_new_members = self._members_version != members.version
+        if self._queue_version != queue.version or has_new_members:
             self._queue_version = queue.version
             self.control.changed.set()  # Files may have left with a node, too.
         if self._members_version != members.version:
@@ -353,7 +351,7 @@ class Comrade(Machine[Core]):
         """Keep one core for the relay while it runs, unless there is only one."""
         cores = self.core.me.cores
         if self.config.relay_core and cores > 1:
-            self.core.executor.offer["cores"] = cores - is_up
+            self.core.executor.offer["cores"] = cores - 1 if is_up else cores
 
     # --- what other nodes ask ---------------------------------------------------------
 
@@ -416,7 +414,10 @@ class Comrade(Machine[Core]):
 
 
 def _how_to_join(config: node_settings.Settings, found: Sequence[str]) -> str:
-    """Who runs that cluster, and from which folder, is not known here."""
+    """Return the message that explains how to join a cluster found on the LAN.
+
+    Who runs that cluster, and from which folder, is not known here.
+    """
     with socket.socket(type=socket.SOCK_DGRAM) as probe:
         probe.connect((found[0], config.port))  # This sends nothing.
         own = f"{system.user_name()}@{probe.getsockname()[0]}"

@@ -105,8 +105,14 @@ class Ghost(Machine[ghostcore.GhostCore]):
         )
         self.beacons: beacons.Beacons | None = None
         if config.discovery:
-            who = (self.keyring.keys, self.core.me.node_id, config.port)
-            self.beacons = beacons.Beacons(self.loop, self.on_hint, *who, beacons.WHO)
+            self.beacons = beacons.Beacons(
+                self.loop,
+                self.on_hint,
+                self.keyring.keys,
+                self.core.me.node_id,
+                config.port,
+                beacons.WHO,
+            )
             self._ask_around()
         self.loop.timers[self._tell_lonely] = clock() + LONELY_S
         self._dial_errors: dict[str, str] = {}  # by address
@@ -192,9 +198,11 @@ class Ghost(Machine[ghostcore.GhostCore]):
     def dial(self, address: str) -> None:
         """Connect to a comrade, to become its ghost."""
         me = net.PeerHello(self.core.me.writer, self.core.me.writer)
-        where = (address, self.config.port, self.keyring.codec(me, is_client=True))
+        codec = self.keyring.codec(me, is_client=True)
         try:
-            link = net.dial(self.loop, self, *where, self.config.address)
+            link = net.dial(
+                self.loop, self, address, self.config.port, codec, self.config.address
+            )
         except OSError:  # No descriptor is free. The core tries again.
             self.choice.on_failed(clock())
             return
@@ -274,7 +282,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
         self._printed.update(outputs)
 
     def unsent(self) -> Mapping[str, bytes]:
-        """Return those contents, by digest."""
+        """Return the contents that `keep_unsent` has kept, by digest."""
         return self._printed
 
 

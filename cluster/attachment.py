@@ -21,9 +21,10 @@ RETURN_S = 30.0  # a ghost that was given an address tries it this often
 
 
 class Attachment:
-    """One ghost's search. `wanted` is what the user gave: '', an index or an address.
+    """One ghost's search for a clairvoyant.
 
-    `luck` returns numbers from 0 to 1, so that 200 ghosts do not all dial at once.
+    `wanted` is what the user gave: '', an index or an address. `luck` returns random
+    numbers from 0 to 1, so that 200 ghosts do not all dial at once.
     """
 
     def __init__(self, wanted: str, luck: Callable[[], float]) -> None:
@@ -36,39 +37,41 @@ class Attachment:
         self.dialling = ""
         self.due = NEVER  # the time of the next dial
         self.is_moving = False  # from its first comrade to the one that is meant
-        self._line: list[str] = []  # the addresses to dial next
+        self._to_dial: list[str] = []  # the addresses to dial next
 
     def begin(self, addresses: Iterable[str], now: float) -> None:
         """Start the search, with addresses that are known from before."""
         self.known.update(addresses)
         self.due = now + FIND_S
         if self.home:
-            self._line = [self.home]
+            self._to_dial = [self.home]
             self.due = now
 
     def find(self, address: str) -> None:
         """Learn of a comrade that has just answered; it is dialled next."""
-        if address not in self._line:
-            self._line.insert(0, address)
+        if address not in self._to_dial:
+            self._to_dial.insert(0, address)
 
     def next(self, now: float) -> str:
         """Return the address to dial now, or ''."""
         if now < self.due:
             return ""
         if self.at:  # It is attached, but not to the address that it was given.
-            line = [self.home]
+            addresses = [self.home]
         else:
-            line = self._line or in_order(self.known)
-        self._line = line if self.index is None else in_order(line)
-        self.due = NEVER if line else now + ROUND_S
-        self.dialling = self._line.pop((self.index or 0) % len(line)) if line else ""
+            addresses = self._to_dial or in_order(self.known)
+        self._to_dial = addresses if self.index is None else in_order(addresses)
+        self.due = NEVER if addresses else now + ROUND_S
+        self.dialling = ""
+        if addresses:
+            self.dialling = self._to_dial.pop((self.index or 0) % len(addresses))
         return self.dialling
 
     def on_up(self, now: float) -> None:
         """Learn that the dial has succeeded."""
         self.at = self.dialling
         self.dialling = ""
-        self._line = []
+        self._to_dial = []
         self.is_moving = False
         self.due = now + RETURN_S if self.home not in ("", self.at) else NEVER
 
@@ -83,22 +86,23 @@ class Attachment:
         if index is None or not addresses:
             return True
         meant = in_order(addresses)[index % len(addresses)]
-        self._line = [] if meant == self.at else [meant]
-        self.is_moving = bool(self._line)
+        self._to_dial = [] if meant == self.at else [meant]
+        self.is_moving = bool(self._to_dial)
         return not self.is_moving
 
     def on_failed(self, now: float) -> None:
         """Learn that the dial has failed; the next address, or a new round, follows."""
         self.dialling = ""
-        self.is_moving = self.is_moving and bool(self._line)
-        round_s = 0.0 if self._line else ROUND_S * (1 + self.luck()) / 2
+        self.is_moving = self.is_moving and bool(self._to_dial)
+        round_s = 0.0 if self._to_dial else ROUND_S * (1 + self.luck()) / 2
         self.due = now + (RETURN_S if self.at else round_s)
 
     def on_lost(self, now: float, may_be_there: bool) -> None:
         """Learn that the link has ended, and whether its comrade is worth a dial."""
         lost = self.at
         self.at = ""
-        line = dict.fromkeys([*self._line, self.home, lost, *in_order(self.known)])
-        self._line = [a for a in line if a and (a != lost or may_be_there)]
+        preferred = [*self._to_dial, self.home, lost]
+        addresses = dict.fromkeys([*preferred, *in_order(self.known)])
+        self._to_dial = [a for a in addresses if a and (a != lost or may_be_there)]
         if not self.dialling:
             self.due = now + SPREAD_S * (1 + self.luck()) / 2

@@ -14,9 +14,10 @@ from taskqueue import Queue
 
 
 class OutputReader:
-    """One command's tasks. `streams` has "out", "err" or both.
+    """The tasks whose output one command prints.
 
-    `on_finished` is called with each of them that has finished, and its outputs.
+    `streams` has "out", "err" or both. `on_finished` is called with each task that has
+    finished, and its outputs.
     """
 
     def __init__(

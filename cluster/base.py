@@ -36,7 +36,10 @@ HANGS = "its disk does not answer"
 
 
 class Node:
-    """One process's parts. Core and GhostCore decide in which order they act."""
+    """The parts that a comrade and a ghost both have.
+
+    The subclasses Core and GhostCore decide in which order the parts act.
+    """
 
     def __init__(self, me: Identity) -> None:
         self.me = me
@@ -170,7 +173,7 @@ class Node:
         self.disk.on_written(number, error)
 
     def surplus_among(self, digests: set[str]) -> set[str]:
-        """Return the contents to which the bound on kept copies may apply."""
+        """Return the digests that count towards the limit on kept copies."""
         raise NotImplementedError
 
     def on_stuck(self, is_stuck: bool) -> None:
@@ -181,7 +184,10 @@ class Node:
     # --- stopping ---------------------------------------------------------------------
 
     def retire(self) -> bool:
-        """Drain, and hand back what runs here; return whether nothing is only here."""
+        """Drain, and hand back what runs here.
+
+        Returns whether all runs have ended and another comrade has all records.
+        """
         self.executor.hand_back()
         is_ghost = self.me.node_id == self.me.writer  # It has no queue to compare.
         return not self.executor.mine and any(

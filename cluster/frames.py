@@ -132,8 +132,12 @@ class Processor(NamedTuple):
 
 def _processor(value: object) -> Processor:
     model, pace, share, features = sequence(value)
-    figures = _measure(pace), _measure(share)
-    return Processor(_word(model), *figures, parse_features(features))
+    return Processor(
+        pace=_measure(pace),
+        share=_measure(share),
+        model=_word(model),
+        features=parse_features(features),
+    )
 
 
 def _measure(value: object) -> float:
@@ -152,7 +156,7 @@ class Offer(TypedDict):
     memory: int
     free_memory: int | None  # None: all that it offers
     free_disk: int
-    reserve: int  # the bytes of that which copies for other nodes' tasks leave free
+    reserve: int  # the part of `free_disk` that spare copies must leave free
     holds: Sequence[str]  # the conditions that hold there, of those that tasks wait for
     meets: Mapping[str, bool]  # requirements that were looked up there (lookups.py)
     tags: list[str]
@@ -170,11 +174,12 @@ class Offer(TypedDict):
     site: str  # equal for nodes of one user that see the same files
     user: str  # the account that runs it, and so may call it
     packs: Mapping[str, Sequence[Content]]  # of the latest jobs added there, by label
-    traces: Sequence[MadeTrace]  # its latest
+    traces: Sequence[MadeTrace]  # the latest traces that it has made
     resources: Mapping[str, int]  # counted ones, such as gpu
     fetching: Sequence[str]  # keys of its runs that wait for their callers' files
-    fetched: int  # of inputs and programs, since it began to fetch; 0 once that is over
-    waits: Mapping[str, float]  # by run that has mostly waited for files: the seconds
+    fetched: int  # bytes received since it began to fetch files; 0 once that is over
+    # Run key -> seconds, for runs that mostly wait for files.
+    waits: Mapping[str, float]
     resting: Sequence[str]  # runs of its own tasks that hardly use the processor
     securing: bool  # an add waits there until its inputs have a second copy
     processor: Processor
@@ -409,9 +414,13 @@ class Holding(NamedTuple):
 
 def _holding(value: object) -> Holding:
     number, presence, source, estimates, changed = sequence(value)
-    where = NUMBER(number), Presence(NUMBER(presence)), _word(source)
-    parsed = tuple(map(_estimate, sequence(estimates)[: 1 + BASES_MAX]))
-    return Holding(*where, parsed, parse_path(changed))
+    return Holding(
+        number=NUMBER(number),
+        presence=Presence(NUMBER(presence)),
+        source=_word(source),
+        estimates=tuple(map(_estimate, sequence(estimates)[: 1 + BASES_MAX])),
+        changed=parse_path(changed),
+    )
 
 
 def _estimate(value: object) -> Estimate:

@@ -1,7 +1,7 @@
 """The core of a ghost: a worker without a queue, which works through one comrade.
 
 Pure (D6); base.py explains how a role drives it. A ghost keeps only the records of the
-tasks that it runs or ran. It uses a comrade's parts: Executor for its runs, and
+tasks that it runs or ran. It uses a comrade's parts: RunKeeper for its runs, and
 Replication with its *clairvoyant* as the only peer.
 
 On a new link the ghost sends its records first and OFFER after them, so its clairvoyant

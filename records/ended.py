@@ -80,21 +80,21 @@ class Lack(Enum):
     PROGRAM = auto()
     PROCESSOR = auto()  # one that is new enough for a program
     FILE = auto()  # one that was not sent, such as a dummy
-    PATH = auto()  # one outside that it spells out; this is known before it starts
+    PATH = auto()  # a path in the command, outside its directory; known at the start
     CALLER = auto()  # an answer from the caller's machine
-    CALLERS_FILE = auto()  # the same, about a data file outside the directory
-    CALLERS_PROGRAM = auto()  # the same, about a part of a program
+    # An answer from that machine about a data file outside the directory.
+    CALLERS_FILE = auto()
+    CALLERS_PROGRAM = auto()  # an answer from that machine about a part of a program
     HOME = auto()  # something that only a run on the caller's machine can have
     NO_VIEW = auto()  # something that cannot be done in a view
     SERVER = auto()  # the view's server, which has ended
     VERSION = auto()  # a file as it was at the add; no further run could have it
-    ROOM = auto()  # for its files, on a node with little storage
-    EFFECT = auto()  # one outside its own results, which a sealed copy must not have
+    ROOM = auto()  # room for its files, on a node with little storage
+    EFFECT = auto()  # an effect outside its results, which a sealed copy must not have
     # Only a pool's monitor notices these.
     SHARING = auto()  # the very file that other calls change too
-    RIGHTS = (
-        auto()
-    )  # those of a set-id program or a debugger, which a monitor takes away
+    # The rights of a set-id program or of a debugger, which a monitor takes away.
+    RIGHTS = auto()
 
 
 class Void(NamedTuple):

@@ -31,7 +31,8 @@ def _mask_of(flags: Collection[str]) -> int:
     return sum(1 << at for at, name in enumerate(NAMES) if name in flags)
 
 
-_AES, _OF_ARM_64 = _mask_of(["aes"]), _mask_of(["asimd"])
+_AES = _mask_of(["aes"])
+_OF_ARM_64 = _mask_of(["asimd"])
 _OF_ARM_32 = _mask_of(_ARM[: _ARM.index("fp")])
 
 
@@ -49,7 +50,10 @@ def is_older(own: str, submitters: str) -> bool:
 
 
 def _mask_in(text: str) -> int:
-    """A 64-bit kernel for ARM leaves out the names that 32-bit programs go by."""
+    """Return the mask that a text stands for.
+
+    A 64-bit kernel for ARM leaves out the names of 32-bit features, so they are added.
+    """
     mask = int(text or "0", 16)
     return mask | _OF_ARM_32 if mask & _OF_ARM_64 else mask
 

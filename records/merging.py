@@ -65,5 +65,8 @@ def outranks(one: Run, other: Run) -> bool:
 
 
 def _rank(run: Run) -> tuple[int, int, int, str]:
-    """The worker, and then the details, break a tie only if a peer misbehaves."""
+    """Return the key by which two copies of a run are compared.
+
+    The worker, and then the details, break a tie only if a peer misbehaves.
+    """
     return run.phase if run.phase >= FINAL else 0, run.inc, run.phase, run.worker

@@ -43,7 +43,8 @@ from records.submitter import (
     Submitter,
 )
 
-# Inputs that are not put in place.
+# The names of the inputs that describe the caller's machine. They do not become files
+# in the task's directory.
 PROFILE_NAMES = (CATALOG_NAME, VARIABLES_NAME, DIRECTORY_NAME)
 
 
@@ -86,7 +87,7 @@ class Workspace(NamedTuple):
 
 
 class LargeData(NamedTuple):
-    """What keeps a task's inputs from filling disks (D23)."""
+    """How a task's large inputs are handled, so that they fill no disk (D23)."""
 
     is_large: bool = False  # Its call's inputs exceed the limit, or are read in place.
     # The digests of large files that all tasks share. A view may read them in parts.
@@ -97,18 +98,18 @@ class LargeData(NamedTuple):
 
 
 class StartTime(NamedTuple):
-    """--at, as the comrade that added a task saw it; see countdowns.py."""
+    """The start time of --at, as the adding comrade saw it; see countdowns.py."""
 
     text: str  # as typed
-    delay_s: float = 0.0
-    writer: str = ""
+    delay_s: float = 0.0  # from the add until the start
+    writer: str = ""  # the process that added the task
     due: float = 0.0  # by the monotonic clock of that process
-    node: str = ""
+    node: str = ""  # the id of that process's node
     wall: float = 0.0  # by the wall clock of that node
 
     @property
     def name(self) -> str:
-        """What tells it from all others."""
+        """The identifier of this start time, which is unique in the cluster."""
         return f"{self.writer}@{self.due}"
 
 
@@ -134,12 +135,13 @@ class Needs(NamedTuple):
     own_failure: int = 0
     # None: the task has its node's programs and variables, whatever they are.
     submitter: Submitter | None = None
-    # The command for a view, if paths were redirected to the workspace in the other.
+    # The command as it was typed, which is the one to run in a view. It is set only if
+    # paths in the record's command were redirected to the workspace.
     typed: str = ""
     merges_output: bool = False  # The caller has one file for stdout and stderr.
     race: bool = False  # An idle core may run a second copy; see racing.py.
-    at_most: int = 0  # runs of its job at a time; 0: any number
-    resources: tuple[tuple[str, int], ...] = ()  # counted ones, sorted by name
+    at_most: int = 0  # the limit on simultaneous runs of its job; 0: none
+    resources: tuple[tuple[str, int], ...] = ()  # counted resources, sorted by name
     start: StartTime | None = None
     data: LargeData = LargeData()
     halt: int = 0  # with --halt: a number that grows from call to call; see halting.py
@@ -271,7 +273,7 @@ def _new_file(name: object, digest: object, size: object, mode: object) -> File:
     return File(_file_name(name), DIGEST(digest), NUMBER(size), _mode(mode))
 
 
-_job_file = lru_cache(maxsize=256, typed=True)(_new_file)  # All its tasks have it.
+_job_file = lru_cache(maxsize=256, typed=True)(_new_file)  # shared by a job's tasks
 
 
 def _layer(value: object) -> Layer:

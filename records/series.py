@@ -19,4 +19,4 @@ def series_of(record: Record) -> str:
         or submitter.is_nested
     ):
         return ""
-    return submitter.usage and f"{submitter.node} {submitter.usage}"
+    return f"{submitter.node} {submitter.usage}" if submitter.usage else ""

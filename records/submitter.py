@@ -1,9 +1,9 @@
 """What a task keeps about the machine and the shell that added it. Pure (D6).
 
-A task of `run`, `map` or `add` should give what its line would give there. Its record
-holds what the leader needs to place it. Two contents, which are shared by all tasks of
-a job and usually by all jobs of a shell, hold what only a worker needs: the names of
-the submitter's programs, and its variables (node/software/profile.py).
+A task of `run`, `map` or `add` should give what its command line would give there. Its
+record holds what the leader needs to place it. Two contents, which are shared by all
+tasks of a job and usually by all jobs of a shell, hold what only a worker needs: the
+names of the submitter's programs, and its variables (node/software/profile.py).
 
 A *requirement* is something that a machine has or lacks, written as KIND SUBJECT:
 
@@ -40,40 +40,63 @@ SAME_FILE = "//"  # in `paths`: a likeness.place_of follows, so no other file wi
 
 
 class Submitter(NamedTuple):
-    """The node at which a task was added, and what the task needs of its software."""
+    """The node at which a task was added, and what the task needs of its software.
 
-    node: str = ""  # its lasting id
-    system: str = ""  # its operating system, release and architecture
-    programs: str = ""  # MINE, NODE, or '' if the user did not say
-    is_for_one_machine: bool = False  # which the task sees as it is
-    required: tuple[str, ...] = ()  # requirements that the submitter meets
-    foreign: tuple[str, ...] = ()  # those that only other machines meet
-    builds: tuple[tuple[str, int], ...] = ()  # its programs; see software/likeness.py
-    runs_files: bool = False  # it may execute files of its workspace
-    links: tuple[tuple[str, str], ...] = ()  # environments: in the workspace, at home
-    variables_read: str = ""  # a hash of the caller's variables that it refers to
+    In these comments, "the submitter" is that node.
+    """
+
+    node: str = ""  # the submitter's lasting id
+    system: str = ""  # the submitter's operating system, release and architecture
+    programs: str = ""  # --programs: MINE, NODE, or '' if the user did not say
+    # The task's conditions name one node, and the task sees that machine as it is.
+    is_for_one_machine: bool = False
+    required: tuple[str, ...] = ()  # the task's requirements that the submitter meets
+    foreign: tuple[str, ...] = ()  # the task's requirements that the submitter lacks
+    # The name and the build of each of the submitter's programs that the task calls;
+    # see node/software/likeness.py.
+    builds: tuple[tuple[str, int], ...] = ()
+    runs_files: bool = False  # The task may execute files of its workspace.
+    # Links to environments, such as a venv. Each is a path in the workspace and its
+    # target on the submitter.
+    links: tuple[tuple[str, str], ...] = ()
+    variables_read: str = ""  # a hash of the caller's variables that the task refers to
     may_repeat: bool = True  # False after an explicit --retries 0
-    serves_views: bool = False  # to this task
+    serves_views: bool = False  # The submitter serves its files to views of this task.
     site: str = ""  # equal for nodes that see the same files; see Offer
-    listed_us: int = 0  # when it listed its directory, by its own wall clock
-    is_nested: bool = False  # The task was added in the view of one of its tasks.
-    is_pool: bool = False  # A Python pool added it; see the properties below.
-    is_plain_at_home: bool = False  # On the submitter's machine, it uses no view.
-    missed: tuple[str, ...] = ()  # by the pool's workers that this one replaces
+    # When the submitter listed the task's directory, in microseconds by its own wall
+    # clock.
+    listed_us: int = 0
+    is_nested: bool = False  # The task was added by another task, from inside a view.
+    is_pool: bool = False  # A Python pool added the task; see the properties below.
+    is_plain_at_home: bool = False  # On the submitter, the task runs without a view.
+    # The paths that were missed by the pool's workers which this task replaces.
+    missed: tuple[str, ...] = ()
     wants_trace: bool = True  # False if the task is of no use without the submitter
-    packages: str = ""  # the submitter's, if it runs code, which may load any of them
-    # What only a full view is sure to supply; see cluster/scheduling/fallbacks.py.
-    above: str = ""  # a path that it spells out, and that leads through ..
-    home: str = ""  # a requirement, if it spells out a path in the home directory
-    paths: tuple[str, ...] = ()  # the other paths outside that it spells out
-    is_unlisted: bool = False  # It may use files that would get no dummies.
-    needs_view: bool = False  # For `above` or that, even on the submitter's machine.
+    # A hash of the submitter's installed packages. It is set if the task runs code,
+    # which may load any of them.
+    packages: str = ""
+
+    # The next five fields describe files that only a full view is sure to supply; see
+    # cluster/scheduling/fallbacks.py.
+    above: str = ""  # a path in the command that leads through ..
+    # A SHARED_HOME requirement, if the command names a path in the home directory.
+    home: str = ""
+    paths: tuple[str, ...] = ()  # the command's other paths outside its directory
+    is_unlisted: bool = False  # The task may use files that would get no dummies.
+    # The task needs a view even on the submitter, because of `above`, `is_unlisted` or
+    # `lacks_neighbours`.
+    needs_view: bool = False
+
     usage: str = ""  # equal for jobs that probably load the same programs and modules
-    is_tools_only: bool = False  # It calls only well-known tools, and runs no code.
-    calls_set_id: bool = False  # such as sudo
-    features: str = ""  # of its processor; see features.py
-    server: str = ""  # or whatever else ties it to its machine, such as localhost:8000
-    lacks_neighbours: bool = False  # A view is to supply all but the named files.
+    is_tools_only: bool = False  # The task calls only well-known tools, and no code.
+    calls_set_id: bool = False  # The task calls a set-id program, such as sudo.
+    features: str = ""  # the instruction sets of the submitter; see features.py
+    # A server that the task uses, such as localhost:8000, or whatever else ties the
+    # task to the submitter's machine.
+    server: str = ""
+    # Only the files that the command names were sent, so a view has to supply all
+    # others.
+    lacks_neighbours: bool = False
 
     # The tasks of a Python pool differ from a shell's in the following properties.
     # Other modules ask for these, and never for `is_pool`.
@@ -107,7 +130,7 @@ class Submitter(NamedTuple):
 
     @property
     def runs_clients_python(self) -> bool:
-        """Whether it runs its client's interpreter and packages, not a shell's line."""
+        """Whether it runs its client's interpreter and packages, not a command."""
         return self.is_pool
 
     @property
@@ -134,9 +157,11 @@ class Submitter(NamedTuple):
 
     @property
     def likeness(self) -> list[str]:
-        """What a machine meets if its programs are the same files as these."""
+        """The requirements that a machine meets if it has the submitter's builds."""
         texts = [requirement(BUILD, str(build), name) for name, build in self.builds]
-        return texts + [requirement(PACKAGES, self.packages)] * bool(self.packages)
+        if self.packages:
+            texts.append(requirement(PACKAGES, self.packages))
+        return texts
 
 
 @lru_cache(maxsize=256)
@@ -148,16 +173,18 @@ def lookups_for(submitter: Submitter) -> tuple[str, ...]:
 
 @lru_cache(maxsize=256)
 def demands_of(submitter: Submitter | None) -> Submitter | None:
-    """Return only what decides where a task may run, so that tasks share lines."""
-    return submitter and submitter._replace(
+    """Return only what decides where a task may run, so that tasks share groups."""
+    if submitter is None:
+        return None
+    return submitter._replace(
         builds=(),
         runs_files=False,
         links=(),
-        variables_read=submitter.variables_read and "some",
+        variables_read="some" if submitter.variables_read else "",
         may_repeat=True,
         listed_us=0,
         missed=(),
-        above=submitter.above and "..",
+        above=".." if submitter.above else "",
         paths=(),
         usage="",
         is_tools_only=False,

@@ -20,7 +20,8 @@ _WINDOW, _MODEL_BYTES = -12, 3800
 MODELS_MAX = 256  # They are never freed, and their number must fit a byte.
 # A packed record above POOR_BYTES is unlike its model, probably that of another job.
 POOR_BYTES, WASTE_BYTES_MAX = 150, 1 << 20
-# The latest stay unpacked too: the disk, the peers and deliveries ask for them.
+# The latest finished records stay unpacked too, because the disk, the peers and
+# deliveries ask for them.
 RECENT_MAX, BUSY_FACTOR = 32, 16  # Ranges end at once, so a busy node keeps more.
 
 
@@ -41,7 +42,8 @@ class Records(Mapping[str, Record]):
         if record is None:
             recent = self._recent.get(key)
             record = recent[0].copy() if recent else decode(self.text(key))
-            record.state, record.same = derive(record), self.names.get(record.name, ())
+            record.state = derive(record)
+            record.same = self.names.get(record.name, ())
         return record
 
     @overload

@@ -45,7 +45,10 @@ class Way(str, Enum):
 
 
 def asks_for_nodes_programs(needs: Needs, submitter: Submitter) -> bool:
-    """Return whether a task's options, or a program that its caller lacks, do."""
+    """Return whether a task is to use its node's programs, and not its caller's.
+
+    Its options may ask for that, or it may need a program that its caller lacks.
+    """
     if submitter.programs:
         return submitter.programs == NODE
     # A device needs the node's drivers.

@@ -23,7 +23,7 @@ from records.record import HOME, SMALL_BYTES, UNFINISHED, Home, Phase, Record, S
 from taskqueue import Queue
 
 AT_ONCE = 8  # deliveries to one directory
-SMALL_WEIGHT = 1 / 16  # of one that has no content to fetch; many share their syncs
+SMALL_WEIGHT = 1 / 16  # a delivery of small results counts this much; they share syncs
 AGAIN_S = 5.0  # until a ghost that was not reached is tried again
 
 
@@ -37,7 +37,7 @@ class Delivery(Enum):
 
 
 class DeliveryHold:
-    """A job that is still being added, by its name."""
+    """A hold on the results of a job that is still being added. `job` is its name."""
 
     def __init__(self, home: str, job: str) -> None:
         self.home = Home(home)
@@ -62,10 +62,13 @@ class DueResults:
         self._chains = chains
         self._local_node = local_node
         self._owner = owner
-        self.away: dict[str, Home] = {}  # all such tasks, even if delivery has failed
-        self._due: dict[Home, dict[str, Parents]] = {}  # those still to be delivered
-        self._held: dict[DeliveryHold, dict[str, Parents]] = {}  # those that must wait
-        self._under_way: dict[str, tuple[Home, float]] = {}  # with their weights
+        # All tasks that are away, even if delivery failed.
+        self.away: dict[str, Home] = {}
+        self._due: dict[Home, dict[str, Parents]] = {}  # the tasks to deliver, by home
+        # The tasks that must wait.
+        self._held: dict[DeliveryHold, dict[str, Parents]] = {}
+        # By task: its home and weight.
+        self._under_way: dict[str, tuple[Home, float]] = {}
         self._retry_at: dict[Home, float] = {}
         self._changed: dict[Home, None] = {}  # homes for the next `flush`
         self._won: list[str] = []  # raced tasks that may have a new winner
@@ -85,13 +88,13 @@ class DueResults:
                 self._changed[home] = None  # A later task may have overtaken it.
             return
         due = self._due.setdefault(home, {})
-        line = due
+        pending = due
         for hold, held in self._held.items():
             if (hold.home, hold.job) == (home, record.label.name) and key not in due:
                 held.pop(key, None)
-                line = held
+                pending = held
         if key in self.away and not record.undelivered:
-            line[key] = parents_of(record)
+            pending[key] = parents_of(record)
         else:
             due.pop(key, None)
         if not due:
@@ -115,13 +118,13 @@ class DueResults:
         return {hold.job for hold in self._held}
 
     def _is_due(self, key: str, home: Home) -> bool:
-        lines = (self._due.get(home, {}), *self._held.values())
-        return any(key in line for line in lines)
+        pending = (self._due.get(home, {}), *self._held.values())
+        return any(key in tasks for tasks in pending)
 
     def due_among(self, keys: set[str]) -> set[str]:
-        """Return those of some tasks whose results have yet to be delivered."""
-        lines = (*self._due.values(), *self._held.values())
-        return set().union(*map(keys.intersection, lines))
+        """Return the given tasks whose results have yet to be delivered."""
+        pending = (*self._due.values(), *self._held.values())
+        return set().union(*map(keys.intersection, pending))
 
     def on_ghost_attached(self) -> None:
         """Look at all homes again, since one of them may be the new ghost."""
@@ -157,6 +160,7 @@ class DueResults:
                 self._owner.turn_by(self._owner.now)
 
     def _bring(self, home: Home, node: str) -> None:
+        """Start as many deliveries to one home as its limit and the chains allow."""
         due = self._due[home]
         room = AT_ONCE - sum([w for to, w in self._under_way.values() if to == home])
         must_wait: dict[Parents, bool] = {(): False}

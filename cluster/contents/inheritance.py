@@ -52,12 +52,13 @@ def parents_of(record: Record) -> Parents:
 
 
 class Ancestry:
-    """The tasks behind some parents, and what that answer depends on."""
+    """The direct and indirect ancestors of a task, and what that list depends on."""
 
     def __init__(self, first: Ancestry | None = None) -> None:
-        # By root, each after its own ancestors; None unless it has left a result.
+        # By root, each after its own ancestors. The value is None if it left no result.
         self.tasks: dict[str, InheritedResult | None] = {}
-        self.watched: dict[str, str] = {}  # labels, and roots with their good run
+        # Labels and roots whose change outdates this. A root has its successful run.
+        self.watched: dict[str, str] = {}
         if first is not None:
             self.tasks = first.tasks.copy()
             self.watched = first.watched.copy()
@@ -70,7 +71,7 @@ class Ancestry:
 
 
 class Inheritance:
-    """All results behind one set of parents, oldest first, indexed by path."""
+    """All results that heirs of the same parents receive, oldest first and by path."""
 
     def __init__(self, ancestry: Ancestry) -> None:
         self.ancestry = ancestry
@@ -133,9 +134,9 @@ class Chains:
 
     def __init__(self, queue: Queue) -> None:
         self._queue = queue
-        self._heirs: Counter[Parents] = Counter()  # of the unfinished tasks
+        self._heirs: Counter[Parents] = Counter()  # unfinished tasks, by their parents
         self._cache: dict[Parents, Inheritance] = {}
-        self._of_all: Ancestry | None = None  # of all heirs
+        self._of_all: Ancestry | None = None  # the ancestry of all heirs together
 
     def on_change(self, record: Record, old: State | None, new: State | None) -> None:
         """Follow one change of the queue."""

@@ -28,7 +28,8 @@ class LocalContents:
         self._inventory = inventory
         self._owner = owner
         self._reports = 0
-        self._bases: dict[str, str] = {}  # that the leader chose, while a content comes
+        # By incoming content: the base that the leader chose.
+        self._bases: dict[str, str] = {}
 
     # --- what the store reports -------------------------------------------------------
 
@@ -92,8 +93,14 @@ class LocalContents:
         else:
             self._report(digest, Presence.COMING, order.source)
             self._bases[digest] = order.base
-            how = order.spare, order.direct
-            self._owner.emit(Fetch(digest, order.size, order.source, *how))
+            fetch = Fetch(
+                digest,
+                order.size,
+                order.source,
+                is_spare=order.spare,
+                is_direct=order.direct,
+            )
+            self._owner.emit(fetch)
 
     def _holding(self, digest: str) -> Holding:
         unknown = Holding(0, Presence.GONE, "")

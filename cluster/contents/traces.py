@@ -37,11 +37,11 @@ class Trace(NamedTuple):
     task: str  # the key of the task that made it
     worker: str
     caller: str  # the lasting id of the job's submitter
-    rank: tuple[int, int, float]  # the greatest is the job's
+    rank: tuple[int, int, float]  # The trace with the greatest rank is the job's.
 
 
 class Traces:
-    """One comrade's index of them."""
+    """One comrade's index of the traces and packs of all jobs."""
 
     def __init__(self) -> None:
         # Called when a job begins to need its trace (True), and when that ends.
@@ -50,9 +50,9 @@ class Traces:
         self.on_trace: Callable[[Content], None] = lambda trace: None
         self.on_packs: Callable[[Sequence[Content]], None] = lambda packs: None
         self._made: dict[MadeTrace, bool] = {}  # whether each has been dealt with
-        self.amended: dict[str, set[str]] = {}  # by label: tasks with such a record
+        self.amended: dict[str, set[str]] = {}  # by label: tasks traced after their end
         self._traces: dict[str, Trace] = {}  # by label
-        self._packs: dict[str, Sequence[Content]] = {}  # likewise
+        self._packs: dict[str, Sequence[Content]] = {}  # by label
         self.outgrown: set[str] = set()  # jobs whose tasks read data beyond the trace
         self._unfinished: Counter[str] = Counter()  # by label
         self._callers: Counter[str] = Counter()  # the same tasks, by submitter
@@ -95,8 +95,13 @@ class Traces:
                 base = detail.get("trace", NO_CONTENT)  # Format 4 has no generations.
                 rank = detail.get("generation", 0), base.size, -detail.get("end", 0.0)
                 if known is None or rank > known.rank:
-                    origin = record.key, run.worker, caller
-                    self._traces[record.label] = Trace(detail["traced"], *origin, rank)
+                    self._traces[record.label] = Trace(
+                        content=detail["traced"],
+                        task=record.key,
+                        worker=run.worker,
+                        caller=caller,
+                        rank=rank,
+                    )
 
     def _needed(self, label: str) -> Trace | None:
         return self._traces.get(label) if label in self._unfinished else None
@@ -112,7 +117,8 @@ class Traces:
         for label in packs.keys() - self._packs.keys():
             self.on_packs(packs[label])
         made = (each for offer in offers for each in offer["traces"])
-        self._packs, self._made = packs, {m: self._made.get(m, False) for m in made}
+        self._packs = packs
+        self._made = {each: self._made.get(each, False) for each in made}
 
     def record_made(self, queue: Queue, is_available: Callable[[str], bool]) -> None:
         """As the leader: write the announced traces into the records of their runs."""
@@ -125,7 +131,8 @@ class Traces:
             run = record.runs.get(made.run) if record else None
             if not (record and run and run.phase >= FINAL and is_usable(made.content)):
                 continue
-            self._made[made], known = True, self._traces.get(record.label)
+            self._made[made] = True
+            known = self._traces.get(record.label)
             if not run.is_good or run.detail.keys() & {"traced", "covered"}:
                 continue
             current = known.content if known and is_usable(known.content) else None

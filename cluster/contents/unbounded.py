@@ -1,7 +1,7 @@
-"""The contents of finished tasks that the bound on kept copies leaves alone.
+"""The contents of finished tasks that the limit on kept copies does not apply to.
 
-Pure (D6). They are no copies: outputs, and results that have not been delivered,
-including those of deleted tasks.
+Pure (D6). These are originals, not copies: outputs, and results that have not been
+delivered, including those of deleted tasks.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from records.record import SMALL_BYTES, UNFINISHED, Content, Record, State
 
 
 class UnboundedContents:
-    """An index of the large ones."""
+    """An index of the large outputs and undelivered results of all tasks."""
 
     def __init__(self) -> None:
         self.uses: Counter[str] = Counter()  # by digest

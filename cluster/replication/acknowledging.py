@@ -49,7 +49,7 @@ class AddProgress:
         self.total_bytes = self.copied_bytes = 0
         self.remaining: dict[str, int] = {}  # digest -> bytes; removed when it is safe
         self.deadline = NEVER  # for the next sign of progress
-        self.task: Record | None = None  # any one of the add
+        self.task: Record | None = None  # any unfinished task of the add
 
     def advance(self, digest: str, size: int, now: float) -> None:
         """Count more bytes of one input as copied."""
@@ -87,7 +87,8 @@ class Unconfirmed:
         replicas = self._replicas
         in_memory = self._in_memory
         if self.digests and replicas.keepers(in_memory) and owner.is_due(self._ask_at):
-            self._ask_at, asked = NEVER, set(self.digests)
+            self._ask_at = NEVER
+            asked = set(self.digests)
             on_asked = partial(self._on_asked, asked)
             replicas.keep([], on_asked, asked, is_saved=True, in_memory=in_memory)
             owner.turn_by(owner.now)
@@ -101,7 +102,7 @@ class Unconfirmed:
 
 
 class Acknowledger:
-    """One comrade's answers to the requests of its users."""
+    """Decides when one comrade acknowledges its users' adds and changes."""
 
     def __init__(
         self,
@@ -118,10 +119,9 @@ class Acknowledger:
         self._inputs = inputs
         self._inventory = inventory
         self._owner = owner
-        self._waiting: dict[
-            AddProgress, Acked
-        ] = {}  # with the answer that each will get
-        # Whether no other comrades can take the inputs of a task's job.
+        # The adds that wait for large inputs, each with the answer that it will get.
+        self._waiting: dict[AddProgress, Acked] = {}
+        # Returns whether the other comrades lack room for the inputs of a task's job.
         self.lacks_room: Callable[[Record], bool] = lambda task: False
         self._not_on_disk = Unconfirmed(replicas, owner, in_memory=False)
         self._not_copied = Unconfirmed(replicas, owner, in_memory=True)

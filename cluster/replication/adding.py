@@ -18,7 +18,7 @@ from records.record import NewTask, Record
 from taskqueue import Queue
 
 SLICE = 250  # tasks handled in one turn: a few ms
-ROWS_SLICE = 5000  # the same for listing them for the disk
+ROWS_SLICE = 5000  # rows that are prepared for the disk in one turn
 RECORD_BYTES_MAX = 900000  # in a frame of 1 MiB, which leaves room for its runs
 ESCAPED_MAX = 14  # the most bytes that one character takes in a frame
 TOO_LONG = "CONDITIONS and names in FILES are too long for one task; split it"
@@ -33,12 +33,12 @@ class IdConflict(ValueError):
 
 
 class Adder:
-    """The lists that one comrade is adding."""
+    """Adds lists of new tasks to one comrade's disk and queue."""
 
     def __init__(
         self, queue: Queue, disk: Persistence, writer: str, name: str, owner: Owner
     ) -> None:
-        self.count = 0  # of the keys that this process has made (D8)
+        self.count = 0  # how many keys this process has made (D8)
         self._queue = queue
         self._disk = disk
         self._owner = owner
@@ -52,7 +52,7 @@ class Adder:
         self, tasks: list[NewTask], wall: float, account: str, then: OnAdded
     ) -> None:
         """Start adding tasks. The list is emptied, which saves 10 MiB for 100,000."""
-        job = tasks[0].label or tasks[0].key if tasks else ""
+        job = (tasks[0].label or tasks[0].key) if tasks else ""
 
         def on_added(keys: list[str], are_new: bool, error: ValueError | None) -> None:
             self.release(job)
@@ -64,7 +64,7 @@ class Adder:
     def reserve(self, count: int) -> list[str]:
         """Return unused keys, for tasks that are about to be added."""
         first = self.count + 1
-        self.count = self.count + count
+        self.count += count
         return ["%d-%s" % (first + n, self._writer) for n in range(count)]
 
     def hold(self, job: str) -> None:

@@ -29,7 +29,8 @@ class HoldingReports:
         self._replicas = replicas
         self._owner = owner
         self._unsent: dict[str, dict[str, dict[str, None]]] = {}  # peer, writer, digest
-        self._behind: dict[tuple[str, str], None] = {}  # peers and writers with some
+        # The peers and writers with unsent holdings.
+        self._behind: dict[tuple[str, str], None] = {}
         inventory.listeners.append(self._on_holding)
 
     def route(self, peer: str, writers: Iterable[str]) -> None:
@@ -74,7 +75,8 @@ class HoldingReports:
 
     def on_holds(self, peer: str, fields: Fields) -> None:
         """Receive holdings. A ghost may report only its own."""
-        number, (writer, holdings) = parse_number(fields), parse_holds(fields)
+        number = parse_number(fields)
+        writer, holdings = parse_holds(fields)
         if self._replicas.boxes[peer].ghost not in ("", writer):
             raise ValueError("a ghost reports another node's files")
         if writer != self._writer:

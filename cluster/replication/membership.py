@@ -409,7 +409,10 @@ class Membership:
             self._raise_ballot()
 
     def _should_relieve(self, leader: Facts) -> bool:
-        """Each free core waits for the leader, so a slow one delays all others."""
+        """Return whether this node is so much faster that it should take the lead.
+
+        Each free core waits for the leader, so a slow one delays all others.
+        """
         may_lead = self.term < TERM_MAX and not self.facts["stopping"]
         return may_lead and _pace(leader) > FASTER * _pace(self.facts)
 

@@ -66,7 +66,7 @@ class SendUrgency(Enum):
 
 
 class PendingAck:
-    """Tasks that are acknowledged once they are stored as D10 requires."""
+    """A request that is acknowledged once its tasks are stored as D10 requires."""
 
     def __init__(
         self,
@@ -90,7 +90,7 @@ class PendingAck:
 
 
 class Replication:
-    """The peers' copies of one queue."""
+    """Keeps the peers' copies of the queue equal to this node's."""
 
     def __init__(
         self, queue: Queue, disk: Persistence, files: set[str], owner: Owner
@@ -274,7 +274,8 @@ class Replication:
         for change, writer in purged.since(box.purged):
             if sum(map(len, intervals.values())) >= FRAME_INTERVALS:
                 break
-            box.purged, intervals[writer] = change, purged.intervals[writer]
+            box.purged = change
+            intervals[writer] = purged.intervals[writer]
         self.send_numbered(box.peer, "PURGED", {"w": intervals})
 
     def _send_mark(self, box: Outbox, mark: Mark) -> None:

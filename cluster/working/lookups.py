@@ -33,7 +33,8 @@ class Lookups:
         if not (wanted or self._given):
             return
         if len(wanted) != len(self._given) or not self._given.issuperset(wanted):
-            self._given, self._wanted = frozenset(wanted), frozenset(clipped(wanted))
+            self._given = frozenset(wanted)
+            self._wanted = frozenset(clipped(wanted))
             self._again_at = self._owner.now + AGAIN_S
             self.learn({})
         if not wanted or self._is_asking:
@@ -44,7 +45,8 @@ class Lookups:
             self._ask(self._wanted - self._offer["meets"].keys())
 
     def _ask(self, requirements: frozenset[str]) -> None:
-        self._is_asking, self._again_at = True, self._owner.now + AGAIN_S
+        self._is_asking = True
+        self._again_at = self._owner.now + AGAIN_S
         self._owner.emit(LookUp(sorted(requirements)))
 
     def on_looked_up(self, answers: Mapping[str, bool]) -> None:

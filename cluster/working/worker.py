@@ -77,8 +77,8 @@ class Identity(NamedTuple):
     writer: str
     name: str
     address: str
-    starts: int = 1  # of this node
-    cores: int = 1  # that it offers
+    starts: int = 1  # how often this node has started
+    cores: int = 1  # the cores that it offers
     memory: int = 0  # bytes
     tags: Sequence[str] = ()
     is_whole: bool = False  # it offers the whole machine
@@ -87,7 +87,7 @@ class Identity(NamedTuple):
     architecture: str = ""
     system: str = ""
     user: str = "user"
-    viewless: str = "it has no views"
+    viewless: str = "it has no views"  # why it cannot mount views, or ''
     site: str = ""
     resources: Mapping[str, int] = {}
     processor: Processor = Processor()
@@ -98,8 +98,9 @@ class Identity(NamedTuple):
 class RunKeeper:
     """One process's offer and its runs.
 
-    `files` holds the digests in this node's store. `is_shared` says whether another
-    comrade knows of a task's newest grant, or if that is enough, has been sent it.
+    `files` holds the digests in this node's store. `is_shared(key, is_routine)` returns
+    whether another comrade knows of a task's newest grant. For a routine run it is
+    enough that the grant has been sent.
     """
 
     def __init__(
@@ -115,13 +116,13 @@ class RunKeeper:
         self._owner = owner
         self.writer = me.writer
         self.files = files
-        self.given_tags = clipped(me.tags)  # all but its architecture
+        self.given_tags = clipped(me.tags)  # its tags, without the architecture
         self.offer = _first_offer(me, self.given_tags)
         self.mine: dict[str, str] = {}  # what runs here: run key -> task key
-        self.ranges: dict[str, set[str]] = {}  # the same runs, by their range's first
+        self.ranges: dict[str, set[str]] = {}  # a range's first run -> its runs here
         self._range_of: dict[str, str] = {}
         self.killed: dict[str, str] = {}  # runs that are being stopped -> why
-        self._sealed: dict[str, None] = {}  # those of its runs, the youngest last
+        self._sealed: dict[str, None] = {}  # its sealed copies, the youngest last
         self.failed: set[str] = set()  # runs whose files the sandbox is collecting
         self.term = 0  # grants of lower terms are stale
         self.is_stopping = False
@@ -129,12 +130,14 @@ class RunKeeper:
         self.changed: set[str] = set()  # tasks for the next `look`
         self.is_measured = False  # Until then, it offers no disk space.
         self.check_at = 0.0  # when the last measurement of this machine expires
-        self._holders: dict[tuple[str, int], str] = {}  # a unit -> its latest run
-        self._proven_jobs: deque[str] = deque(maxlen=PROVEN_MAX)  # their labels
+        # A resource and an index -> the last run that had it.
+        self._holders: dict[tuple[str, int], str] = {}
+        # The labels of the latest jobs that have succeeded here.
+        self._proven_jobs: deque[str] = deque(maxlen=PROVEN_MAX)
         self._troubles: dict[str, str] = {}  # a disk -> how it fails, or ''
         self._lacked: dict[str, float] = {}  # digest -> when a grant first needed it
         self._asked: frozenset[str] | None = None  # the conditions of a pending Check
-        self._checked: frozenset[str] = frozenset()  # those of the last one
+        self._checked: frozenset[str] = frozenset()  # the conditions of the last Check
 
     # --- this machine -----------------------------------------------------------------
 
@@ -157,7 +160,8 @@ class RunKeeper:
         wanted = frozenset(wanted)
         is_old = not wanted <= self._checked or self._owner.is_due(self.check_at)
         if self._asked is None and is_old:
-            self._asked, self.check_at = wanted, self._owner.now + FOUND_S
+            self._asked = wanted
+            self.check_at = self._owner.now + FOUND_S
             self._owner.emit(Check(clipped(wanted)))
 
     def on_found(self, holds: Iterable[str], memory: int | None, disk: int) -> None:
@@ -191,10 +195,10 @@ class RunKeeper:
                     self._look_at_own(record, run_key)
                 elif run.worker == self.writer and run.phase is Phase.GRANTED:
                     self._look_at_grant(record, run_key)
-        for run_key in (
-            [k for k, key in self.mine.items() if key in gone] if gone else ()
-        ):
-            self.kill(run_key, SUPERFLUOUS, KILL_GRACE_S)
+        if gone:
+            purged_runs = [run_key for run_key, key in self.mine.items() if key in gone]
+            for run_key in purged_runs:
+                self.kill(run_key, SUPERFLUOUS, KILL_GRACE_S)
         if self.offer["paused"] or self.offer["draining"] or self.offer["stuck"]:
             for run_key in self._giving_way():
                 self.kill(run_key, rival_runs.WITHDRAWN, 0.0)
@@ -207,6 +211,7 @@ class RunKeeper:
             self._owner.turn_by(self._owner.now)
 
     def _look_at_own(self, record: Record, run_key: str) -> None:
+        """Refute the loss of a run that is here, or kill it if it is unwanted."""
         run = record.runs[run_key]
         is_given_up = run.phase is Phase.LOST and run.is_in_range
         if run.phase is Phase.LOST and not is_given_up:
@@ -263,6 +268,7 @@ class RunKeeper:
         self._owner.emit(Start(run_key, record, attempt, units))
 
     def _giving_way(self) -> list[str]:
+        """Return the sealed copies here that are killed if a task needs their room."""
         tasks = ((key, self._queue.records.get(self.mine[key])) for key in self._sealed)
         return [key for key, task in tasks if task and task.gives_way(task.runs[key])]
 
@@ -281,6 +287,7 @@ class RunKeeper:
         return True
 
     def _awaits_recorder(self, record: Record) -> bool:
+        """Return whether a grant has yet to reach another comrade (D2)."""
         return not self._is_shared(record.key, self.is_routine(record))
 
     def is_routine(self, record: Record) -> bool:
@@ -504,11 +511,15 @@ def _first_offer(me: Identity, tags: list[str]) -> Offer:
 
 
 def _with_architecture(tags: list[str], architecture: str) -> list[str]:
-    """The architecture comes last, so the user's tags are shown where room is short."""
+    """Return the tags with the architecture added.
+
+    It comes last, so the user's tags are shown where room is short.
+    """
     return tags if architecture in ("", *tags) else [*tags, architecture]
 
 
 def _steady(size: int, before: int) -> int:
+    """Return a size to gossip: the former one, unless it has changed notably."""
     is_near = abs(size - before) < SIZE_DRIFT * size
     return before if is_near else size // SIZE_STEP * SIZE_STEP
 
