@@ -13,12 +13,10 @@ from node.software import system
 from node.view.directory_index import OuterScope, ParentTask
 from node.view.entries import TOUCHED
 from node.view.packs.usages import usage_of
-from node.view.view_frames import Head
 from node.view.worker.known_jobs import Amendment, KnownJob
 from node.view.worker.view_keeper import SentBegin, ViewKeeper
 from node.view.worker.view_parts import UntracedRun
 from node.view.worker.view_process import ENDED, ViewProcess
-from records.checks import flag, mapping, real, sequence, string
 from records.compat import NamedTuple
 from records.ended import Lack, Void
 from records.needs import File
@@ -27,6 +25,14 @@ from records.submitter import CATALOG_NAME, DIRECTORY_NAME
 from records.ways import Way, way_of
 
 if TYPE_CHECKING:
+    from node.view.server_messages import (
+        BeginAnswer,
+        BeginRequest,
+        EndAnswer,
+        EndRequest,
+        ExpectNotice,
+        LendRequest,
+    )
     from node.view.worker.pack_fetch import PackFetch
 
 
@@ -98,7 +104,7 @@ class ViewSession:
             trace_path = contents.path(trace.digest)
         if job.amendment.earlier is not earlier:
             job.amendment = Amendment(earlier)
-        request = {
+        request: BeginRequest = {
             "do": "begin",
             "job": f"{job.key} {self.way.value} {job.amendment.key}",
             "index": contents.path(index.digest),
@@ -130,7 +136,7 @@ class ViewSession:
         is_foreign = not submitter.has_architecture(system.architecture())
         return system.native_code() if is_foreign and submitter.runs_files else ""
 
-    async def enter(self, lent: Mapping[str, Entry]) -> Head | None:
+    async def enter(self, lent: Mapping[str, Entry]) -> BeginAnswer | None:
         """Wait until the view is ready; return its plan, or None if the run is void."""
         begun = self.admission
         assert begun is not None
@@ -144,27 +150,34 @@ class ViewSession:
             await self._await_packs(begun, self._pack_fetch)
         elif self.way is Way.LOCAL and self.job.caller.is_here:
             self._views.watch(self, self.job, self._record)
-        self._shown = string(answer["directory"])
+        self._shown = answer["directory"]
         await self._lend(begun.request["job"], lent)
-        self._counted_s = begun.waited_s or real(answer["waited"])
+        self._counted_s = begun.waited_s or answer["waited"]
         return answer
 
-    async def _lend(self, job: object, lent: Mapping[str, Entry]) -> None:
+    async def _lend(self, job: str, lent: Mapping[str, Entry]) -> None:
         stored = self.job.stored
         told = self.job.told.setdefault((self.server.pid, self._shown), {})
         news = {p: stored[p] for p in lent if stored.get(p) != told.get(p)}
         if news:
+            request: LendRequest = {"do": "lend", "job": job, "at": news}
             with suppress(OSError):  # The server has ended, which voids the run.
-                await self.server.ask({"do": "lend", "job": job, "at": news})
+                await self.server.ask(request)
                 told.update(news)
 
     async def _await_packs(self, begun: SentBegin, pack_fetch: PackFetch) -> None:
         assert self._usage is not None
         self._awaits_packs = True
         self.on_waiting(True)
-        about = {"job": begun.request["job"], "usage": self._usage.key}
-        hints = {"folders": await pack_fetch.folders, "exact": pack_fetch.is_exact}
-        self.server.send({"do": "expect", **hints, **about})
+        folders = await pack_fetch.folders
+        notice: ExpectNotice = {
+            "do": "expect",
+            "folders": folders,
+            "exact": pack_fetch.is_exact,
+            "job": begun.request["job"],
+            "usage": self._usage.key,
+        }
+        self.server.send(notice)
         await pack_fetch.done
         self._awaits_packs = False
         self.on_waiting(False)
@@ -179,7 +192,7 @@ class ViewSession:
         self.job.is_outdated |= why == TOUCHED
         self.recorder.note(what, kind)
 
-    def belongs_to(self, view_key: object) -> bool:
+    def belongs_to(self, view_key: str) -> bool:
         """Return whether the server knows its job by a key."""
         admission = self.admission
         return admission is not None and view_key == admission.request["job"]
@@ -211,30 +224,33 @@ class ViewSession:
     async def account(self, has_succeeded: bool) -> ViewReport:
         """Hear the last denials. Raises OSError if the server has ended."""
         assert self.admission is not None
-        job = self.admission.request["job"]
-        usage = self._usage
-        request = {"do": "end", "job": job, "usage": usage if has_succeeded else None}
-        answer = await self.server.ask({**request, "in parts": list(self.in_parts)})
+        request: EndRequest = {
+            "do": "end",
+            "job": self.admission.request["job"],
+            "usage": self._usage if has_succeeded else None,
+            "in parts": list(self.in_parts),
+        }
+        answer = await self.server.ask(request)
         before_s = self._counted_s
-        self._counted_s = real(answer["waited"])
+        self._counted_s = answer["waited"]
         self.admission = self.admission._replace(waited_s=self._counted_s)
         account = self._compared(answer, ViewReport(self._counted_s - before_s))
         if not self.in_parts:
             return account
-        whole = {self.in_parts[p]: key for p, key in mapping(answer["whole"]).items()}
+        whole = {self.in_parts[p]: key for p, key in answer["whole"].items()}
         for entry, key in whole.items():
             if self._files.expects_more(self._record):
-                await self._views.assemble(entry, string(key))
+                await self._views.assemble(entry, key)
         return account._replace(whole=tuple(entry.digest for entry in whole))
 
-    def _compared(self, answer: Head, account: ViewReport) -> ViewReport:
+    def _compared(self, answer: EndAnswer, account: ViewReport) -> ViewReport:
         """Add whether the grant's trace would do."""
         if self.way is Way.LOCAL:
             return account
-        has_data, has_programs = map(flag, sequence(answer["gaps"]))
+        has_data, has_programs = answer["gaps"]
         trace = self.grant.get("trace")
         # Another trace may have been made during this run, and so have its data.
-        may_lack_data = has_data or flag(answer["has_read_data"])
+        may_lack_data = has_data or answer["has_read_data"]
         if trace is None:
             return account._replace(is_untraced=may_lack_data, lacks_programs=True)
         if answer["in"] != self._files.contents.path(trace.digest):

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from functools import partial
 from itertools import islice, takewhile
-from typing import Iterable, Sequence
+from typing import TYPE_CHECKING, Iterable, Sequence
 
 from node import program
 from node.contents.delivery_notes import listed
@@ -36,7 +36,6 @@ from node.runs.sealing import sealing_for
 from node.runs.view_session import ViewReport, ViewSession
 from node.view.directory_index import Scope
 from node.view.places import is_within
-from node.view.view_frames import Head
 from node.view.worker import lending
 from node.view.worker.view_keeper import ViewKeeper
 from node.view.writes import upper_layers
@@ -47,11 +46,13 @@ from node.workspace.earlier_results import ReceivedResults
 from node.workspace.layout import NO_RESULTS, Layout
 from node.workspace.run_directory import RunDirectory
 from node.workspace.workspace import WorkspaceDirectory
-from records.checks import mapping, sequence, string
 from records.ended import Lack, Void
 from records.record import Record
 from records.series import series_of
 from records.ways import Way
+
+if TYPE_CHECKING:
+    from node.view.server_messages import BeginAnswer
 
 DIRECTORY_SCRATCH = "directory", "work"
 ROOT_SCRATCH = "root", "root-work"
@@ -113,16 +114,14 @@ class ViewWay:
         task = directory.prepared()
         if plan is None:
             return task
-        staying = {
-            path: string(each) for path, each in mapping(plan["staying"]).items()
-        }
+        staying = plan["staying"]
         if staying:
             self._staying = await directory.slot.thread.submit(LeftOnNode, staying)
         self._lent = LentInputs(
             directory.files.contents, visit.job, lent, self._lends_all
         )
         if any(self._record.needs.data):
-            await self._check_lent(self._lent, string(plan["directory"]))
+            await self._check_lent(self._lent, plan["directory"])
         view = self._entry(plan, self._lent)
         if "sealed" in visit.grant:
             sealing = await directory.slot.thread.submit(
@@ -209,12 +208,12 @@ class ViewWay:
         if not self._earlier:
             upper_layers.seal_complete(workspace.path, workspace.placed, index)
 
-    def _entry(self, plan: Head, lent: LentInputs) -> ViewEntry:
+    def _entry(self, plan: BeginAnswer, lent: LentInputs) -> ViewEntry:
         """Return the steps that mount the view."""
         visit = self._visit
         slot = self._directory.slot
-        shown = string(plan["directory"])
-        machine = string(plan["machine"])
+        shown = plan["directory"]
+        machine = plan["machine"]
         through = f"/proc/{visit.server.pid}/root"
         layers = self._layers.paths if self._layers else []
         self._lowers = [*layers, through + shown]
@@ -231,9 +230,9 @@ class ViewWay:
             steps += (
                 ["bind if there", to, f"directory/{at}"] for at, to in submitter.links
             )
-        steps += [list(map(string, sequence(each))) for each in sequence(plan["steps"])]
+        steps += [list(step) for step in plan["steps"]]
         outside = "outside" * bool(machine)
-        denials = through + string(plan["denials"])
+        denials = through + plan["denials"]
         undoing = Undoing(UNDOING, upper, self._lowers, outside, denials)
         overlays = [".", "/"] if machine else ["."]
         if submitter and submitter.monitors_itself:

@@ -1,18 +1,8 @@
 """The server of a view: a process of its own, which exists while a node needs it.
 
 It has namespaces of its own, in which it mounts the files of one caller. Its mounts end
-with it, however it ends. Standard input is a socket to the node (view_process.py):
-
-    begin   a run of a job; the answer says how to mount its view
-    lend    the stored contents from which some of its files are read; see lending.py
-    pack    a pack to read pages from; no answer, as for the next two
-    table   that of a pack whose pages this machine may have in its own files
-    expect  the folders that a job will probably look into, and if its packs are exact
-    end     of a run. All denials precede the answer.
-    trace   take a step towards the job's trace; `untrace` gives that up
-    leave   undo a `begin`, which may have served several runs in a row; no answer
-    ping
-    answer  from the caller, to a request that the server has sent with `ask`
+with it, however it ends. Standard input is a socket to the node (view_process.py).
+server_messages.py describes the messages on it.
 
 Each job has a mirror of its directory. The mirror of the rest of the machine, and with
 it all that the kernel has cached, serves a later job too, as far as the caller confirms
@@ -32,7 +22,7 @@ import sys
 from contextlib import suppress
 from functools import lru_cache, partial
 from itertools import count
-from typing import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, Callable, Iterable, Mapping, cast
 
 from node.contents.filesystem import remove_tree
 from node.kernel import namespaces
@@ -50,8 +40,22 @@ from node.view.server.mounted_trees import MountedTrees, ShownTree
 from node.view.server.tracing import Coverage, TraceGaps, Tracing
 from node.view.trace_file import TraceFile
 from node.view.view_frames import Head, framed, take_messages
-from records.checks import flag, mapping, sequence, string
+from records.checks import sequence
 from records.compat import NamedTuple
+
+if TYPE_CHECKING:
+    from node.view.server_messages import (
+        BeginAnswer,
+        BeginRequest,
+        EndAnswer,
+        EndRequest,
+        Hint,
+        NodeMessage,
+        ReadyNotice,
+        ServerAnswer,
+        ServerEvent,
+        TraceRequest,
+    )
 
 PR_SET_PDEATHSIG = 1
 LOOK_S = 0.02
@@ -102,22 +106,21 @@ class ViewJob:
         """All that is mounted for it."""
         return [*self.mirrors, *filter(None, [self.stand_ins])]
 
-    def lend(self, stored: Mapping[str, object]) -> None:
+    def lend(self, stored: Mapping[str, tuple[str, int]]) -> None:
         """Read some paths of the directory from these files, each at an offset."""
-        for path, place in stored.items():
+        for path, (file, offset) in stored.items():
             full = places.child_of(self.index.scope.directory, path)
-            file, offset = sequence(place)
             if offset == entries.AT_CALLER:
-                self.mirrors[0].inputs[full] = string(file)
+                self.mirrors[0].inputs[full] = file
             else:
-                self.mirrors[0].lent[full] = string(file), entries.whole(offset)
+                self.mirrors[0].lent[full] = file, entries.whole(offset)
 
-    def mostly_read(self, paths: Iterable[object]) -> dict[str, str]:
+    def mostly_read(self, paths: Iterable[str]) -> dict[str, str]:
         """Return those of some inputs that are worth a copy, with their versions."""
         mirror = self.mirrors[0]
         top = self.index.scope.directory
         found = {}
-        for path in map(string, paths):
+        for path in paths:
             full = places.child_of(top, path)
             row = mirror.read_files.get(full)
             before = self._served.get(path, 0)
@@ -208,8 +211,11 @@ class ViewServer:
                 self._node.sendall(self._unsent)
                 self._unsent.clear()
 
-    def _send(self, head: Head) -> None:
-        self._unsent += framed(head)
+    def _send(self, event: ServerEvent) -> None:
+        self._unsent += framed(event)
+
+    def _answer(self, request_id: object, answer: ServerAnswer) -> None:
+        self._unsent += framed({"id": request_id, **answer})
 
     def _report_waits(self) -> None:
         awaited = self._data.awaited() | self._programs.awaited()
@@ -222,50 +228,55 @@ class ViewServer:
         return self._data.waited_s + self._programs.waited_s
 
     def _handle(self, head: Head, body: bytes) -> None:
-        if head["do"] == "answer":
-            self._on_answer(head, body)
-        elif head["do"] in ("begin", "trace"):
+        message = cast("NodeMessage", head)
+        request_id = head.get("id")
+        if message["do"] == "answer":
+            self._on_answer(message["id"], head, body)
+        elif message["do"] == "begin" or message["do"] == "trace":
             try:
-                act = self._begin if head["do"] == "begin" else self._trace
-                act(string(head["job"]), head)
+                if message["do"] == "begin":
+                    self._begin(request_id, message)
+                else:
+                    self._trace(request_id, message)
             except (OSError, ValueError) as error:
-                self._send({"id": head["id"], "error": str(error)})
-        elif head["do"] == "lend":
-            self._jobs[string(head["job"])].lend(mapping(head["at"]))
-            self._send({"id": head["id"]})
-        elif head["do"] == "end":
-            self._end(self._jobs.get(string(head["job"])), head)
-        elif head["do"] == "leave":
+                self._answer(request_id, {"error": str(error)})
+        elif message["do"] == "lend":
+            self._jobs[message["job"]].lend(message["at"])
+            self._answer(request_id, {})
+        elif message["do"] == "end":
+            self._answer(request_id, self._end(message))
+        elif message["do"] == "leave":
             with suppress(KeyError):  # Its `begin` has failed.
-                self._jobs[string(head["job"])].runs -= 1
-        elif head["do"] == "ping":
-            self._send({"id": head["id"]})
+                self._jobs[message["job"]].runs -= 1
+        elif message["do"] == "ping":
+            self._answer(request_id, {})
         else:
             with suppress(KeyError, ValueError):  # The job is gone, or a table damaged.
-                self._take_hint(head, body)
+                self._take_hint(message, body)
         for tracing in [each for each in self._tracings if not each.is_fetching]:
-            self._send({"id": self._tracings.pop(tracing), "is_written": False})
+            self._answer(self._tracings.pop(tracing), {"is_written": False})
 
-    def _on_answer(self, head: Head, body: bytes) -> None:
-        self._requests.pop(entries.whole(head["id"]))(head, body)
+    def _on_answer(self, number: int, answer: Head, body: bytes) -> None:
+        """Handle the caller's answer to a request, and retry what has waited for it."""
+        self._requests.pop(number)(answer, body)
         for trees in self._mounts:
             trees.retry()
         for job in self._jobs.values():
             for mirror in job.mirrors:
                 mirror.forget_denials()
 
-    def _take_hint(self, head: Head, body: bytes) -> None:
-        if head["do"] == "pack":
-            self._packs.add_pack(string(head["path"]))
-        elif head["do"] == "table":
+    def _take_hint(self, hint: Hint, body: bytes) -> None:
+        if hint["do"] == "pack":
+            self._packs.add_pack(hint["path"])
+        elif hint["do"] == "table":
             self._packs.add_table(body)
-        elif head["do"] == "expect":
-            folders = set(map(entries.parse_absolute, sequence(head["folders"])))
-            job = self._jobs[string(head["job"])]
-            job.expect(string(head["usage"]), folders)
-            job.supply.is_foreseen = flag(head["exact"])
-        elif head["do"] == "untrace":
-            self._jobs[string(head["job"])].tracing = None
+        elif hint["do"] == "expect":
+            folders = set(map(entries.parse_absolute, hint["folders"]))
+            job = self._jobs[hint["job"]]
+            job.expect(hint["usage"], folders)
+            job.supply.is_foreseen = hint["exact"]
+        elif hint["do"] == "untrace":
+            self._jobs[hint["job"]].tracing = None
 
     def _ask(self, job: str, request: Head, on_answer: OnAnswer) -> None:
         number = next(self._numbers)
@@ -283,90 +294,106 @@ class ViewServer:
                 job.is_stale |= denial.why == CHANGED
                 if denial.why == CHANGED and not job.index.scope.is_data(denial.path):
                     job.outdated.add(mirror)
-                event = {"denied": denial.why, "path": denial.path, "job": key}
-                self._send({**event, "pids": _ancestry(thread)})
+                self._send(
+                    {
+                        "denied": denial.why,
+                        "path": denial.path,
+                        "job": key,
+                        "pids": _ancestry(thread),
+                    }
+                )
         return True
 
     # --- jobs -------------------------------------------------------------------------
 
-    def _begin(self, key: str, head: Head) -> None:
+    def _begin(self, request_id: object, request: BeginRequest) -> None:
+        key = request["job"]
         job = self._jobs.pop(key, None)
         if job is not None and job.is_stale and not job.runs:
             self._drop(*job.trees)
             job = None
-        job = self._jobs[key] = job or self._new_job(key, head)
+        job = self._jobs[key] = job or self._new_job(key, request)
         if job.machine is not None and job.machine.mirror in job.outdated:
             self._equip(job, None, is_full=True)  # The runs in progress keep theirs.
         job.runs += 1
-        if head["trace"]:
+        if request["trace"]:
             with suppress(OSError, ValueError):
-                job.use_trace(string(head["trace"]))
+                job.use_trace(request["trace"])
         if job.waiting is None:
-            self._answer_begin(job, head["id"])
+            self._answer_begin(job, request_id)
         else:
-            job.waiting.append(partial(self._answer_begin, job, head["id"]))
+            job.waiting.append(partial(self._answer_begin, job, request_id))
         idle = [name for name, each in self._jobs.items() if not each.runs]
         for name in idle[:-IDLE_JOBS_MAX]:
             self._drop(*self._jobs.pop(name).trees)
 
-    def _answer_begin(self, job: ViewJob, number: object) -> None:
-        machine = job.machine.path if job.machine else ""
-        paths = {"directory": job.directory, "machine": machine}
-        paths["denials"] = self._denials.name
-        plan = {"steps": job.plan.steps, "staying": job.plan.staying}
-        self._send({"id": number, "waited": self._waited_s, **plan, **paths})
+    def _answer_begin(self, job: ViewJob, request_id: object) -> None:
+        answer: BeginAnswer = {
+            "waited": self._waited_s,
+            "steps": job.plan.steps,
+            "staying": job.plan.staying,
+            "directory": job.directory,
+            "machine": job.machine.path if job.machine else "",
+            "denials": self._denials.name,
+        }
+        self._answer(request_id, answer)
 
-    def _end(self, job: ViewJob | None, head: Head) -> None:
+    def _end(self, request: EndRequest) -> EndAnswer:
+        job = self._jobs.get(request["job"])
         for trees in self._mounts:
             trees.stop_pack_fetches()
-        for mirror in job.mirrors if job else ():
-            mirror.report_reads()
-        if job is not None and head["usage"]:
-            job.report_use(head["usage"])
-        gaps = job.coverage.gaps(job.mirrors, job.supply.trace) if job else TraceGaps()
-        trace = job and job.supply.trace and job.supply.trace.path
-        data = job is not None and job.coverage.has_read_data
-        coverage = {"gaps": gaps, "in": trace, "has_read_data": data}
-        whole = job.mostly_read(sequence(head.get("in parts", []))) if job else {}
-        self._send(
-            {"id": head["id"], "waited": self._waited_s, "whole": whole, **coverage}
-        )
+        gaps = TraceGaps()
+        trace = None
+        whole = {}
+        if job is not None:
+            for mirror in job.mirrors:
+                mirror.report_reads()
+            if request["usage"]:
+                job.report_use(request["usage"])
+            trace = job.supply.trace
+            gaps = job.coverage.gaps(job.mirrors, trace)
+            whole = job.mostly_read(request["in parts"])
+        return {
+            "waited": self._waited_s,
+            "whole": whole,
+            "gaps": gaps,
+            "in": trace.path if trace else None,
+            "has_read_data": job is not None and job.coverage.has_read_data,
+        }
 
-    def _trace(self, key: str, head: Head) -> None:
-        job = self._jobs.get(key)
-        if job is None or job.is_stale or job.directory != head["directory"]:
+    def _trace(self, request_id: object, request: TraceRequest) -> None:
+        job = self._jobs.get(request["job"])
+        if job is None or job.is_stale or job.directory != request["directory"]:
             raise OSError("the job's mirrors are gone")
-        if head["trace"]:
-            job.use_trace(string(head["trace"]))
+        if request["trace"]:
+            job.use_trace(request["trace"])
         elif job.supply.trace and not os.path.exists(job.supply.trace.path):
             job.supply.trace = None
         gaps = job.coverage.gaps(job.mirrors, job.supply.trace)
-        if not head["path"] or (head["trace"] and not gaps.has_programs):
-            return self._send({"id": head["id"], "gaps": gaps})
+        if not request["path"] or (request["trace"] and not gaps.has_programs):
+            return self._answer(request_id, {"gaps": gaps})
         tracing = job.tracing = job.tracing or Tracing(job.mirrors, job.supply)
         if tracing.fetch_more():
-            self._tracings[tracing] = head["id"]
+            self._tracings[tracing] = request_id
         else:
-            tracing.write(string(head["path"]))
-            self._send({"id": head["id"], "is_written": True})
+            tracing.write(request["path"])
+            self._answer(request_id, {"is_written": True})
 
     def _drop(self, *mirrors: Mirror) -> None:
         for mirror in mirrors:
             for trees in self._mounts:
                 trees.drop(mirror)
 
-    def _new_job(self, key: str, head: Head) -> ViewJob:
-        changes = mapping(head["changes"]).items()
-        index = (
-            _index_at(string(head["index"]))
-            .as_mounted()
-            .amended(
-                {path: entries.parse_row(row) if row else None for path, row in changes}
-            )
-        )
+    def _new_job(self, key: str, request: BeginRequest) -> ViewJob:
+        listed = _index_at(request["index"]).as_mounted()
+        changes = {
+            path: entries.parse_row(row) if row else None
+            for path, row in request["changes"].items()
+        }
+        index = listed.amended(changes)
         scope = index.scope
-        is_full = flag(head["is_full"])
-        is_local = flag(head["is_local"])
+        is_full = request["is_full"]
+        is_local = request["is_local"]
         planner = self.planner
         top = scope.directory
         if is_local and not os.path.isdir(top):  # A mount point would pass for it.
@@ -379,9 +406,9 @@ class ViewServer:
         job = ViewJob(
             index, plan, MirrorSource(partial(self._ask, key), scope, is_local)
         )
-        job.series = string(head["series"])
-        job.supply.since_ns = entries.whole(head["since"])
-        job.supply.has_label = flag(head["has_label"])
+        job.series = request["series"]
+        job.supply.since_ns = entries.whole(request["since"])
+        job.supply.has_label = request["has_label"]
         folders = {f"{top}/{p}".rstrip("/"): each for p, each in index.folders.items()}
         mirror = Mirror(job.supply, self._cache, plan.points, folders)
         copied = {f"{top}/{path}" for path in index.followed}
@@ -393,9 +420,9 @@ class ViewServer:
         job.supply.packs = self._packs
         has_programs = any(each.startswith(top + "/") for each in scope.prefixes)
         trees = self._programs if is_full and has_programs else self._data
-        shown = ShownTree(mirror, top, follows, False, string(head["native_code"]))
+        shown = ShownTree(mirror, top, follows, False, request["native_code"])
         job.directory = trees.show(shown)
-        if flag(head["may_gain_rights"]) and os.geteuid() and not is_full:
+        if request["may_gain_rights"] and os.geteuid() and not is_full:
             self._add_stand_ins(job)
         earlier = self._earlier_like(job) if is_full else None
         if earlier is None or earlier.machine is None:
@@ -533,6 +560,11 @@ def _try_listening() -> None:
     os.close(listen())
 
 
+def _ready_notice(obstacle: str) -> bytes:
+    notice: ReadyNotice = {"ready": obstacle}
+    return framed(notice)
+
+
 def main(arguments: list[str]) -> int:
     """Serve: VERSION STATE PROGRAM TEMPORARY UID GID TRIAL. With a TRIAL, only try."""
     version, state, program, temporary, uid, gid, trial = arguments
@@ -557,11 +589,11 @@ def main(arguments: list[str]) -> int:
             obstacle = abilities.NO_LISTENER
             _try_listening()
     except OSError:
-        node.sendall(framed({"ready": obstacle}))
+        node.sendall(_ready_notice(obstacle))
         return 0
     try:
         with suppress(ConnectionError):
-            node.sendall(framed({"ready": ""}))
+            node.sendall(_ready_notice(""))
             if not trial:
                 server.run()
     finally:

@@ -9,13 +9,16 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from node.contents.cached_packs import TRACE, CachedPacks
 from node.view.worker.view_parts import UntracedRun, ViewParts
 from node.view.worker.view_process import ViewProcess
-from records.checks import flag, sequence
 from records.ended import MadeTrace
 from records.record import Content, Record
+
+if TYPE_CHECKING:
+    from node.view.server_messages import TraceRequest
 
 TRACES_MAX = 5  # that one node makes of a job; each is copied to all comrades
 TYPES_MAX = 8  # of values, for each of which one run is recorded as a precedent
@@ -28,12 +31,13 @@ class TraceMaker:
     """The traces of the job that a server knows by a key, and shows at a directory."""
 
     def __init__(
-        self, parts: ViewParts, server: ViewProcess, key: object, directory: str
+        self, parts: ViewParts, server: ViewProcess, key: str, directory: str
     ) -> None:
         self.is_busy = False
         self._parts = parts
         self._server = server
-        self._job = {"job": key, "directory": directory}
+        self._key = key
+        self._directory = directory
         self._contents = parts.site.contents
         self._queries = parts.queries
         self._waiting: dict[str, UntracedRun] = {}  # by the type of the value
@@ -57,7 +61,9 @@ class TraceMaker:
         finally:
             self.is_busy = False
             self._waiting = {}
-            self._server.send({"do": "untrace", **self._job})
+            self._server.send(
+                {"do": "untrace", "job": self._key, "directory": self._directory}
+            )
 
     async def _step(self, record: Record) -> None:
         base = self._queries.trace_of(record, self._latest)
@@ -70,12 +76,18 @@ class TraceMaker:
         runs = {t: run for t, run in waiting if run.trace == base or not run.has_data}
         self._waiting = dict(runs)
         path = contents.scratch_path() if runs and self._made < TRACES_MAX else ""
-        about = {**self._job, "trace": base and contents.path(base.digest)}
-        answer = await self._server.ask({"do": "trace", "path": path, **about})
+        request: TraceRequest = {
+            "do": "trace",
+            "path": path,
+            "job": self._key,
+            "directory": self._directory,
+            "trace": None if base is None else contents.path(base.digest),
+        }
+        answer = await self._server.ask(request)
         if "error" in answer:
             raise OSError(answer["error"])
         if "gaps" in answer:
-            if base is not None and not any(map(flag, sequence(answer["gaps"]))):
+            if base is not None and not any(answer["gaps"]):
                 self._announce(runs, base, base)
         elif answer["is_written"]:
             self._made += 1

@@ -20,12 +20,11 @@ from node.view.chunk_cache import ChunkCache, inflate
 from node.view.directory_index import DirectoryIndex, ParentTask, read_index
 from node.view.entries import CHUNK_BYTES, FOREIGN
 from node.view.packs.usages import Usage, usage_of
-from node.view.view_frames import Head
 from node.view.worker.caller_link import NO_ANSWER, CallerLink, JobClaim
 from node.view.worker.known_jobs import KnownJob
 from node.view.worker.view_parts import UntracedRun, ViewParts
 from node.view.worker.view_process import ENDED, ViewProcess
-from records.checks import mapping, sequence, string
+from records.checks import sequence, string
 from records.compat import NamedTuple, Protocol
 from records.ended import Lack
 from records.needs import File
@@ -34,6 +33,14 @@ from records.submitter import DIRECTORY_NAME
 from records.ways import Way
 
 if TYPE_CHECKING:
+    from node.view.server_messages import (
+        BeginAnswer,
+        BeginRequest,
+        CallerRequest,
+        DenialNotice,
+        ErrorAnswer,
+        ServerEvent,
+    )
     from node.view.worker.pack_fetch import PackFetch
     from node.view.worker.trace_maker import TraceMaker
 
@@ -48,8 +55,8 @@ USAGES_MAX = 32  # whose packs a server is known to have
 class SentBegin(NamedTuple):
     """A `begin` that was sent to a server. It serves one run after another."""
 
-    request: Head
-    answer: LoopFuture[Head]
+    request: BeginRequest
+    answer: LoopFuture[BeginAnswer | ErrorAnswer]
     denials: int  # how many the server had reported before
     waited_s: float | None = None  # the server's count at the end of its last run
 
@@ -61,7 +68,7 @@ class BatchInView(Protocol):
     compiles: bool
     recorder: LackRecorder
 
-    def belongs_to(self, view_key: object) -> bool:
+    def belongs_to(self, view_key: str) -> bool:
         """Return whether the server knows its job by a key."""
 
     def on_denied(self, why: str, path: str) -> None:
@@ -117,7 +124,7 @@ class CallersView:
         for usage in list(self.pack_fetches)[:-USAGES_MAX]:
             del self.pack_fetches[usage]
 
-    def admit(self, request: Head) -> SentBegin:
+    def admit(self, request: BeginRequest) -> SentBegin:
         """Have the server begin a run."""
         if self._spare and self._spare[-1].request == request:
             return self._spare.pop()
@@ -138,42 +145,46 @@ class CallersView:
     def _return(self, admission: SentBegin) -> None:
         self.process.send({"do": "leave", "job": admission.request["job"]})
 
-    def _on_message(self, head: Head) -> None:
-        if "request" in head:
-            spawn(self._pass_on(head))
-        elif "waiting" in head:
-            for run in self.runs:
-                run.on_waiting(any(map(run.belongs_to, sequence(head["waiting"]))))
-        elif head:
-            self._denials += 1
-            self._return_spare()
-            self._on_denied(head)
-        else:
+    def _on_message(self, event: ServerEvent | None) -> None:
+        if event is None:
             self._on_end()
             for run in list(self.runs):
                 run.recorder.note(ENDED, Lack.SERVER)
+        elif "request" in event:
+            spawn(self._pass_on(event))
+        elif "waiting" in event:
+            for run in self.runs:
+                run.on_waiting(any(map(run.belongs_to, event["waiting"])))
+        else:
+            self._denials += 1
+            self._return_spare()
+            self._on_denied(event)
 
-    def _on_denied(self, head: Head) -> None:
-        """If the process that asked is gone, all runs are repeated, and none fails."""
-        runs = [run for run in self.runs if run.belongs_to(head["job"])]
-        pids = sequence(head["pids"])
-        path = string(head["path"])
-        askers = [run for run in runs if run.recorder.parent_pid in pids]
-        if head["denied"] == FOREIGN:  # This machine does not suit their job.
-            askers = askers or runs
-        for run in askers:
-            run.on_denied(string(head["denied"]), path)
-        for run in () if askers else runs:
-            run.recorder.note(f"it may have lacked {path}", Lack.SERVER)
+    def _on_denied(self, denial: DenialNotice) -> None:
+        """Tell the run whose process was denied a path.
 
-    async def _pass_on(self, head: Head) -> None:
-        job = self.jobs.get(string(head["job"]).partition(" ")[0])
-        request = mapping(head["request"])
+        If that process is gone, all runs of its job are repeated, and none fails.
+        """
+        runs = [run for run in self.runs if run.belongs_to(denial["job"])]
+        path = denial["path"]
+        affected = [run for run in runs if run.recorder.parent_pid in denial["pids"]]
+        if denial["denied"] == FOREIGN:  # This machine does not suit their job.
+            affected = affected or runs
+        for run in affected:
+            run.on_denied(denial["denied"], path)
+        if not affected:
+            for run in runs:
+                run.recorder.note(f"it may have lacked {path}", Lack.SERVER)
+
+    async def _pass_on(self, message: CallerRequest) -> None:
+        """Send the server's request to the job's caller, and the answer back."""
+        job = self.jobs.get(message["job"].partition(" ")[0])
+        request = message["request"]
         # The next job will be told more folders. A series goes on with what it has.
         if request["ask"] == "used" and not request["series"]:
             self.pack_fetches.pop(string(sequence(request["usage"])[0]), None)
         answer, body = await job.ask(request) if job else (NO_ANSWER, b"")
-        self.process.send({**answer, "do": "answer", "id": head["number"]}, body)
+        self.process.send_answer(message["number"], answer, body)
 
 
 class ViewKeeper:
@@ -313,7 +324,7 @@ class ViewKeeper:
         if obstacle:
             raise OSError(f"it cannot mount a view: {obstacle}")
 
-    def admit(self, run: BatchInView, request: Head) -> SentBegin:
+    def admit(self, run: BatchInView, request: BeginRequest) -> SentBegin:
         """Have the server begin an attached run."""
         return self._view_of[run].admit(request)
 
@@ -371,7 +382,7 @@ class ViewKeeper:
             await self.service.packs().watch(home)
 
     def trace(
-        self, run: BatchInView, key: object, shown: str, success: UntracedRun
+        self, run: BatchInView, key: str, shown: str, success: UntracedRun
     ) -> None:
         """Start a trace for an attached run, if its job is worth one."""
         view = self._view_of[run]

@@ -8,7 +8,7 @@ import socket
 import time
 from contextlib import suppress
 from itertools import count
-from typing import Callable, Sequence
+from typing import TYPE_CHECKING, Awaitable, Callable, Sequence, cast, overload
 
 import node
 from node.futures import LoopFuture
@@ -18,6 +18,26 @@ from node.version import VERSION
 from node.view import abilities
 from node.view.view_frames import Head, framed, take_messages
 
+if TYPE_CHECKING:
+    from node.view.server_messages import (
+        BeginAnswer,
+        BeginRequest,
+        CallerAnswer,
+        EmptyAnswer,
+        EndAnswer,
+        EndRequest,
+        ErrorAnswer,
+        Hint,
+        LeaveNotice,
+        LendRequest,
+        NodeRequest,
+        PingRequest,
+        ReadyNotice,
+        ServerEvent,
+        TraceAnswer,
+        TraceRequest,
+    )
+
 RECEIVE_BYTES = 1 << 16
 PING_S, PINGS_MISSED_MAX = 1.0, 12  # Pings are counted, since a machine may be asleep.
 REAP_S = 0.01
@@ -26,10 +46,16 @@ ENDED = "the view's server has ended"
 
 
 class ViewProcess:
-    """One server. `on_message` gets its requests and denials, and {} when it ends."""
+    """The process of one view server, and the socket to it.
+
+    `on_message` gets the messages that the server sends unasked, and None when it ends.
+    """
 
     def __init__(
-        self, loop: Loop, arguments: Sequence[str], on_message: Callable[[Head], None]
+        self,
+        loop: Loop,
+        arguments: Sequence[str],
+        on_message: Callable[[ServerEvent | None], None],
     ) -> None:
         """Start the process; raise OSError if that is impossible."""
         self.ready: LoopFuture[str] = LoopFuture()  # why it cannot mount, or ''
@@ -60,19 +86,37 @@ class ViewProcess:
         loop.watch(self._socket.fileno(), self.receive)
         loop.timers[self._ping] = loop.clock() + PING_S
 
-    def ask(self, head: Head) -> LoopFuture[Head]:
-        """Send a message and await its answer. Raises OSError if the server ends."""
+    @overload
+    def ask(self, request: BeginRequest) -> LoopFuture[BeginAnswer | ErrorAnswer]: ...
+    @overload
+    def ask(self, request: LendRequest) -> LoopFuture[EmptyAnswer]: ...
+    @overload
+    def ask(self, request: EndRequest) -> LoopFuture[EndAnswer]: ...
+    @overload
+    def ask(self, request: TraceRequest) -> LoopFuture[TraceAnswer]: ...
+    def ask(self, request: NodeRequest) -> Awaitable[object]:
+        """Send a request and await its answer. Raises OSError if the server ends."""
         answer: LoopFuture[Head] = LoopFuture()
         if self.is_open:
             number = next(self._ids)
             self._answers[number] = answer
-            self.send({**head, "id": number})
+            self._write({**request, "id": number})
         else:
             answer.fail(OSError(ENDED))
         return answer
 
-    def send(self, head: Head, body: bytes = b"") -> None:
-        """Send a message."""
+    def send(
+        self, message: Hint | LeaveNotice | PingRequest, body: bytes = b""
+    ) -> None:
+        """Send a message without awaiting an answer."""
+        self._write(message, body)
+
+    def send_answer(self, number: int, answer: Head, body: bytes) -> None:
+        """Pass on the caller's answer to the CallerRequest with this number."""
+        added: CallerAnswer = {"do": "answer", "id": number}
+        self._write({**answer, **added}, body)
+
+    def _write(self, head: Head, body: bytes = b"") -> None:
         if self.is_open:
             self._unsent += framed(head, body)
             self._flush()
@@ -101,9 +145,9 @@ class ViewProcess:
             self._missed = 0
             for head, _ in take_messages(self._received):
                 if "ready" in head:
-                    self.ready.resolve(str(head["ready"]))
+                    self.ready.resolve(cast("ReadyNotice", head)["ready"])
                 elif "id" not in head:
-                    self._on_message(head)
+                    self._on_message(cast("ServerEvent", head))
                 elif head["id"] in self._answers:
                     self._answers.pop(head["id"]).resolve(head)
             if len(data) < RECEIVE_BYTES:
@@ -139,7 +183,7 @@ class ViewProcess:
         if said:
             self._loop.log("the view's server said: " + os.fsdecode(said))
         self._reap()
-        self._on_message({})
+        self._on_message(None)
         fault = abilities.NO_CTYPES if b"ctypes" in said else CANNOT_START
         self.ready.resolve(fault if said else ENDED)
         for answer in self._answers.values():

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import os
-from typing import Callable
+from typing import TYPE_CHECKING, Callable
 
 from node.config.node_settings import Settings
 from node.futures import LoopFuture
 from node.loop import Loop
-from node.view.view_frames import Head
 from node.view.worker.view_process import ViewProcess
+
+if TYPE_CHECKING:
+    from node.view.server_messages import ServerEvent
 
 EXIT_S = 3.0  # for a server to clean up when its node stops
 
@@ -30,7 +32,10 @@ class ViewServers:
         self.tries_in_directory = not _on_one_file_system(config.home, config.directory)
 
     def start(
-        self, ids: tuple[int, int], on_message: Callable[[Head], None], trial: str = ""
+        self,
+        ids: tuple[int, int],
+        on_message: Callable[[ServerEvent | None], None],
+        trial: str = "",
     ) -> ViewProcess:
         """Start a server whose tasks have this user and group id. Raises OSError."""
         temporary = os.path.abspath(os.environ.get("TMPDIR") or "/tmp")

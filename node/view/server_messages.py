@@ -1,0 +1,244 @@
+"""The messages between a node and its view's server. This module has only types.
+
+Each message is a JSON object, framed by view_frames.py. Tuples arrive as lists.
+
+A *request* gets one answer. ViewProcess.ask adds an `id` to the request, and the server
+copies it into the answer, so the types leave it out. A *notice* gets no answer.
+
+    request   answer
+    begin     BeginAnswer or ErrorAnswer
+    lend      EmptyAnswer
+    end       EndAnswer
+    trace     TraceGapsAnswer, TraceStepAnswer or ErrorAnswer
+    ping      EmptyAnswer
+
+Both processes run the same version on one machine, so neither checks the form of a
+message. What comes from another node has the type `object` or `Head`, and is parsed.
+
+`job` is always the key under which the server keeps a job's mirrors; ViewSession.begin
+makes it. Import this module only under TYPE_CHECKING, since it would cost memory.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Mapping, Sequence, Union
+
+from node.view.view_frames import Head
+from records.compat import TypedDict
+
+if TYPE_CHECKING:
+    # With `final`, mypy can tell the members of a union apart by `"key" in message`.
+    from typing import Literal, final  # novm
+
+    # These keys cannot be written in a class body.
+    _InParts = TypedDict("_InParts", {"in parts": Sequence[str]})
+    _InTrace = TypedDict("_InTrace", {"in": Union[str, None]})
+else:
+    _InParts = _InTrace = TypedDict
+
+    def final(cls):
+        """Return the class unchanged. Python 3.7 lacks typing.final."""
+        return cls
+
+
+# --- requests of the node, and their answers ------------------------------------------
+
+
+@final
+class ErrorAnswer(TypedDict):
+    """Says why a `begin` or a `trace` has failed."""
+
+    error: str
+
+
+class EmptyAnswer(TypedDict):
+    """Says only that the server has handled a request."""
+
+
+class BeginRequest(TypedDict):
+    """Asks the server to show a job's files to a run, until a LeaveNotice."""
+
+    do: Literal["begin"]
+    job: str
+    index: str  # the path of the job's stored DirectoryIndex
+    changes: Mapping[str, object]  # earlier results by path: a FileRow, or None if gone
+    trace: str  # the path of the grant's trace, or ''
+    is_full: bool  # The caller's whole machine is shown, not only the directory.
+    is_local: bool  # The caller's files can be read directly.
+    since: int  # see Requester.since_ns
+    has_label: bool
+    series: str  # see records/series.py
+    may_gain_rights: bool  # The task may start set-id programs; see privileged.py.
+    native_code: str  # the only architecture whose programs may be read, or ''
+
+
+@final
+class BeginAnswer(TypedDict):
+    """Says how to mount a run's view. Paths are in the server's mount namespace."""
+
+    waited: float  # the seconds for which the server has waited for the caller so far
+    steps: Sequence[Sequence[str]]  # see MountPlan
+    staying: Mapping[str, str]  # see MountPlan
+    directory: str  # where the mirror of the job's directory is mounted
+    machine: str  # where the mirror of the caller's machine is mounted, or ''
+    denials: str  # a file that grows by one byte with each denial; see undoing.py
+
+
+class LendRequest(TypedDict):
+    """Tells the server where to read the bytes of lent inputs; see lending.py."""
+
+    do: Literal["lend"]
+    job: str
+    # By the input's path: a stored file and an offset, or a digest and AT_CALLER.
+    at: Mapping[str, tuple[str, int]]
+
+
+class EndRequest(_InParts):
+    """Reports that runs have ended. All their denials precede the answer.
+
+    "in parts" has the paths of the inputs that the runs have read from the caller.
+    """
+
+    do: Literal["end"]
+    job: str
+    usage: Sequence[object] | None  # after a success, the Usage to report pages for
+
+
+class EndAnswer(_InTrace):
+    """Says what a job's runs have used so far.
+
+    "in" is the path of the trace to which `gaps` refers, or None if there is none.
+    """
+
+    waited: float  # as in BeginAnswer
+    whole: Mapping[str, str]  # the inputs that are worth a copy: path -> version key
+    gaps: tuple[bool, bool]  # see TraceGaps
+    has_read_data: bool  # whether or not the trace has that data
+
+
+class TraceRequest(TypedDict):
+    """Asks the server to take one step towards a job's trace; see tracing.py."""
+
+    do: Literal["trace"]
+    path: str  # where to write the new trace; '' asks only for the gaps
+    job: str
+    directory: str  # from the BeginAnswer; it differs if the mirrors were replaced
+    trace: str | None  # the path of the trace to extend
+
+
+@final
+class TraceGapsAnswer(TypedDict):
+    """Says what the existing trace lacks, when no new one is being made."""
+
+    gaps: tuple[bool, bool]  # see TraceGaps
+
+
+@final
+class TraceStepAnswer(TypedDict):
+    """Says whether the new trace is complete, or needs another TraceRequest."""
+
+    is_written: bool
+
+
+class PingRequest(TypedDict):
+    """Checks that the server is not frozen. Any message from it proves that."""
+
+    do: Literal["ping"]
+    id: int  # one that no other request has, since nothing awaits the answer
+
+
+# --- notices of the node --------------------------------------------------------------
+
+
+class LeaveNotice(TypedDict):
+    """Undoes a BeginRequest, which may have served several runs in a row."""
+
+    do: Literal["leave"]
+    job: str
+
+
+class UntraceNotice(TypedDict):
+    """Abandons the trace that is being made for a job, if there is one."""
+
+    do: Literal["untrace"]
+    job: str
+    directory: str  # as in TraceRequest
+
+
+class PackNotice(TypedDict):
+    """Names a stored pack from which the server may read pages."""
+
+    do: Literal["pack"]
+    path: str
+
+
+class TableNotice(TypedDict):
+    """Carries, as its body, the table of a pack that this node has not fetched.
+
+    The machine may have that pack's pages in its own files.
+    """
+
+    do: Literal["table"]
+
+
+class ExpectNotice(TypedDict):
+    """Names the folders that a job will probably look into, to be listed early."""
+
+    do: Literal["expect"]
+    folders: Sequence[object]  # absolute paths, as the caller has sent them
+    exact: bool  # The job's packs were recorded in a view, and need no refining.
+    job: str
+    usage: str  # Usage.key
+
+
+# --- notices of the server ------------------------------------------------------------
+
+
+class ReadyNotice(TypedDict):
+    """Is the server's first message, and says whether it can mount views."""
+
+    ready: str  # '' if it can, or else the obstacle
+
+
+@final
+class WaitingNotice(TypedDict):
+    """Lists the jobs whose runs are now waiting for the caller's files."""
+
+    waiting: Sequence[str]
+
+
+@final
+class DenialNotice(TypedDict):
+    """Reports that a process has used a path that the server could not give it."""
+
+    denied: str  # the reason; see entries.py
+    path: str
+    job: str
+    pids: Sequence[int]  # the ancestors of that process, and their sessions
+
+
+# --- requests to the caller, which the node passes on ---------------------------------
+
+
+@final
+class CallerRequest(TypedDict):
+    """Asks the node to send a request to a job's caller; see file_service.py."""
+
+    request: Head
+    number: int
+    job: str
+
+
+class CallerAnswer(TypedDict):
+    """Holds the fields that the node adds to the caller's answer when passing it on."""
+
+    do: Literal["answer"]
+    id: int  # CallerRequest.number
+
+
+NodeRequest = Union[BeginRequest, LendRequest, EndRequest, TraceRequest]
+Hint = Union[PackNotice, TableNotice, ExpectNotice, UntraceNotice]  # may be dropped
+NodeMessage = Union[NodeRequest, PingRequest, LeaveNotice, Hint, CallerAnswer]
+TraceAnswer = Union[TraceGapsAnswer, TraceStepAnswer, ErrorAnswer]
+ServerAnswer = Union[BeginAnswer, EndAnswer, TraceAnswer, EmptyAnswer]
+ServerEvent = Union[WaitingNotice, DenialNotice, CallerRequest]  # for CallersView
