@@ -39,7 +39,7 @@ SMALL_FILE_BYTES, SMALL_BYTES_MAX = 1 << 20, 32 << 20  # fetched after a first m
 
 
 class DummyWay:
-    """The files of one run."""
+    """Prepares and collects the files of one run in a workspace with dummies."""
 
     _job: KnownJob
 

@@ -1,4 +1,4 @@
-"""Inputs as lower layers of a view, so that a task costs nothing for those it leaves.
+"""Inputs as lower layers of a view, so that unchanged ones cost a task nothing.
 
 One layer has what all tasks of a job share, and is built once on each node. Another
 has the few files that the tasks of one batch are sent besides.
@@ -59,6 +59,7 @@ def may_follow(first: Record, other: Record) -> bool:
 
 
 def _suits(entries: Mapping[str, Entry]) -> bool:
+    """Return whether inputs can be in a layer: none needs a lasting inode number."""
     return not any(
         e.stands_in or (e.kind is Kind.DIRECTORY and is_store(e.path))
         for e in entries.values()
@@ -66,7 +67,10 @@ def _suits(entries: Mapping[str, Entry]) -> bool:
 
 
 class InputLayers:
-    """The inputs of some `tasks`. The other attributes are set by `build`."""
+    """The lower layers that hold the inputs of a batch of `tasks`.
+
+    The other public attributes are set by `build`.
+    """
 
     def __init__(
         self, directory: RunDirectory, job: KnownJob, tasks: Sequence[Record]
@@ -105,7 +109,7 @@ class InputLayers:
         return slots.read_manifest(self._digest) if self._digest else NO_MANIFEST
 
     def _choose_tasks(self) -> None:
-        """Keep the first tasks whose inputs suit layers, and lay out their own."""
+        """Keep the first tasks whose inputs suit layers; lay out the unshared ones."""
         known = self._job.suits_layers
         shared = self._shared().entries
         if self._digest not in known:
@@ -151,8 +155,9 @@ class InputLayers:
     def _fill(self, layer: LowerLayer, layout: Layout, lends_all: bool) -> None:
         directory = self._directory
         submitter = self.tasks[0].needs.submitter
-        for path, _ in submitter.links if submitter else ():
-            layout.drop(path)  # The environment itself is there.
+        if submitter is not None:
+            for path, _ in submitter.links:
+                layout.drop(path)  # The environment itself is there.
         if not (layout.items or layer.entries):
             return
         layer.entries = {path: item.entry for path, item in layout.items.items()}

@@ -25,7 +25,10 @@ from node.workspace.workspace import WorkspaceDirectory
 
 
 class Interim:
-    """One look at them. Raises OSError or ValueError if only the run's end will do."""
+    """One capture of the files that a run in progress has written so far.
+
+    Its methods raise OSError or ValueError if those can only be delivered at its end.
+    """
 
     def __init__(self, files: LiveFiles) -> None:
         self._files = files

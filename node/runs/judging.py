@@ -33,7 +33,7 @@ NO_ROOM = "it has run out of room for files, on a machine without a disk"
 
 
 class EndingRun(NamedTuple):
-    """A run, with its end as far as that is known before its files are."""
+    """A finished run whose files have not been collected yet."""
 
     run: LocalRun
     ended: Ended
@@ -41,7 +41,7 @@ class EndingRun(NamedTuple):
 
 
 class Judge:
-    """Makes the ends of one node's runs.
+    """Turns the finished runs of one node into Ended messages for the leader.
 
     `killed` has the runs that are requeued instead of failing, and why. Only a
     node with little storage has a `guard`.
@@ -59,51 +59,60 @@ class Judge:
         self._program_detector = program_detector
         self._disks = disks
         self._guard = guard
-        self._keeper = loop.thread()
+        self._output_thread = loop.thread()
         # A thread starts at its first use. Later, tasks may use up all processes.
-        self._keeper.do(bool)
+        self._output_thread.do(bool)
 
     async def conclude(self, batch: RunBatch, last: Execution | None) -> None:
-        """Give a range the ends of a batch's quick runs, and perhaps of its last."""
+        """Collect a batch's quick runs, and add their ends to its range.
+
+        With `last`, which is the batch's finished execution, do so for its last run
+        too.
+        """
         quick = batch.quick
         batch.quick = []
-        cases = [self._quick_case(batch, *each) for each in quick]
+        endings = [self._quick_ending(batch, run, end) for run, end in quick]
         if last is not None:
-            cases.append(await self._last_case(batch, last))
-        if not cases:
+            endings.append(await self._last_ending(batch, last))
+        if not endings:
             return
-        for number, case in enumerate(cases):
-            if self._has_lacked_room(batch, case):
-                cases[number] = await self._void_for_room(case)
-            elif _has_run_out_of_space(case) and await self._was_crowded_out(
-                case.run.record
-            ):
-                self._killed.setdefault(case.run.key, CROWDED)
+        for number, ending in enumerate(endings):
+            if self._has_lacked_room(batch, ending):
+                endings[number] = await self._void_for_room(ending)
+            elif _has_run_out_of_space(ending):
+                if await self._was_crowded_out(ending.run.record):
+                    self._killed.setdefault(ending.run.key, CROWDED)
         ends = []
-        for case, collected in zip(cases, await self._collect(batch, cases)):
+        for ending, collected in zip(endings, await self._collect(batch, endings)):
             small: dict[str, bytes] = {}
             ended = _with_evidence(
-                case.ended, collected, batch.watch.setting.other_build
+                ending.ended, collected, batch.watch.setting.other_build
             )
-            ends.append(
-                (await self._with_outputs(case.run, ended, collected, small), small)
-            )
+            ended = await self._with_outputs(ending.run, ended, collected, small)
+            ends.append((ended, small))
         await self._check_disks([ended for ended, _ in ends])
         batch.range.held += ends
 
     # --- before the files are collected -----------------------------------------------
 
-    def _quick_case(self, batch: RunBatch, run: LocalRun, end: QuickEnd) -> EndingRun:
+    def _quick_ending(self, batch: RunBatch, run: LocalRun, end: QuickEnd) -> EndingRun:
         cause = run.capture.errors.last_line() if end.exit else ""
-        times = end.at, end.at + end.took_s, end.took_s
+        finished_at = end.at + end.took_s
         ended = Ended(
-            run.key, end.exit, cause, *times, cpu=end.cpu_s, peak=end.peak_bytes
+            run.key,
+            end.exit,
+            cause,
+            end.at,
+            finished_at,
+            end.took_s,
+            cpu=end.cpu_s,
+            peak=end.peak_bytes,
         )
         ended = ended._replace(void=_refusal_of_processor(batch, run))
         files = self._finished(run, ended)._replace(is_last=False, folder=end.folder)
         return EndingRun(run, ended, files)
 
-    async def _last_case(self, batch: RunBatch, execution: Execution) -> EndingRun:
+    async def _last_ending(self, batch: RunBatch, execution: Execution) -> EndingRun:
         run = batch.run
         watch = batch.watch
         capture = batch.run.capture
@@ -152,19 +161,20 @@ class Judge:
             run.key, run.record, not ended.exit, errors, ended.at, ended.took, is_wanted
         )
 
-    def _has_lacked_room(self, batch: RunBatch, case: EndingRun) -> bool:
-        submitter = case.run.record.needs.submitter
+    def _has_lacked_room(self, batch: RunBatch, ending: EndingRun) -> bool:
+        """Return whether a node with little storage has run out of it in a run."""
+        submitter = ending.run.record.needs.submitter
         if self._guard is None or submitter is None:
             return False
-        if submitter.is_judged_by_client or case.ended.void:
+        if submitter.is_judged_by_client or ending.ended.void:
             return False
-        has_said = NO_SPACE in case.files.errors or _has_run_out_of_space(case)
+        has_said = NO_SPACE in ending.files.errors or _has_run_out_of_space(ending)
         return has_said or self._guard.was_full(batch.age_s)
 
-    async def _void_for_room(self, case: EndingRun) -> EndingRun:
-        await self._disks.yield_room(sum(f.size for f in case.run.record.needs.files))
-        ended = case.ended._replace(void=Void(Lack.ROOM, NO_ROOM))
-        return EndingRun(case.run, ended, case.files._replace(is_wanted=False))
+    async def _void_for_room(self, ending: EndingRun) -> EndingRun:
+        await self._disks.yield_room(sum(f.size for f in ending.run.record.needs.files))
+        ended = ending.ended._replace(void=Void(Lack.ROOM, NO_ROOM))
+        return EndingRun(ending.run, ended, ending.files._replace(is_wanted=False))
 
     async def _was_crowded_out(self, record: Record) -> bool:
         """Return whether a task deserves one more run because the store took its room.
@@ -180,19 +190,22 @@ class Judge:
     # --- with the files ---------------------------------------------------------------
 
     async def _collect(
-        self, batch: RunBatch, cases: Sequence[EndingRun]
+        self, batch: RunBatch, endings: Sequence[EndingRun]
     ) -> Sequence[CollectedRun]:
         try:
-            return await batch.way.collect([self._current(case) for case in cases])
+            return await batch.way.collect(
+                [self._current(ending) for ending in endings]
+            )
         except Exception as error:  # Whatever it is, the runs must end.
             return [
-                CollectedRun(failure=self._not_kept(each.run, error)) for each in cases
+                CollectedRun(failure=self._not_kept(each.run, error))
+                for each in endings
             ]
 
-    def _current(self, case: EndingRun) -> FinishedRun:
-        """A run that was crowded out has been requeued since its case was made."""
-        is_crowded = self._killed.get(case.run.key) == CROWDED
-        return case.files._replace(is_wanted=False) if is_crowded else case.files
+    def _current(self, ending: EndingRun) -> FinishedRun:
+        """Return a run's files, as unwanted if it was requeued for lack of room."""
+        is_crowded = self._killed.get(ending.run.key) == CROWDED
+        return ending.files._replace(is_wanted=False) if is_crowded else ending.files
 
     def _not_kept(self, run: LocalRun, error: Exception) -> str:
         why = "its results could not be kept: " + describe(error)
@@ -209,7 +222,7 @@ class Judge:
         """Add a run's outputs and results to its end, and its small ones to `small`."""
         try:
             if run.capture.is_on_disk:
-                out, err = await self._keeper.submit(run.capture.keep, small)
+                out, err = await self._output_thread.submit(run.capture.keep, small)
             else:
                 out, err = run.capture.keep(small)
         except Exception as error:  # Whatever it is, the run must end.
@@ -237,8 +250,9 @@ class Judge:
         if failed:
             await disks.refresh()
             # A task that fills a disk would fill the next node's too, so it fails.
-            for run_key in failed if disks.is_broken else ():
-                self._killed.setdefault(run_key, disks.trouble)
+            if disks.is_broken:
+                for run_key in failed:
+                    self._killed.setdefault(run_key, disks.trouble)
 
 
 def _refusal_of_processor(batch: RunBatch, run: LocalRun) -> Void | None:
@@ -260,17 +274,17 @@ def _with_evidence(ended: Ended, collected: CollectedRun, other_build: str) -> E
     )
 
 
-def _has_run_out_of_space(case: EndingRun) -> bool:
+def _has_run_out_of_space(ending: EndingRun) -> bool:
     """Return whether a run failed on a full disk, by our error or by its command's."""
-    error = case.run.capture.error
-    ended = case.ended
+    error = ending.run.capture.error
+    ended = ending.ended
     if error is not None:
         return error.errno == errno.ENOSPC
     return ended.exit != 0 and NO_SPACE in ended.cause
 
 
 def _has_cut_work(execution: Execution, record: Record, code: int) -> bool:
-    """Return whether the user must hear that processes were stopped after bash."""
+    """Return whether to tell the user that processes were stopped after bash."""
     if not execution.was_interrupted:
         return False
     return execution.has_cut_consumers or (record.needs.has_workspace and not code)

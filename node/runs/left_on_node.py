@@ -11,7 +11,10 @@ from node.view.places import is_nodes
 
 
 class LeftOnNode:
-    """A look at some paths before a run, each with what a message calls its place."""
+    """Notices what a run leaves at some paths that belong to its node.
+
+    Create it before the run. Each path comes with the words for its place in a message.
+    """
 
     def __init__(self, places: Mapping[str, str]) -> None:
         self.places = places

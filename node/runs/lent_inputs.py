@@ -1,5 +1,7 @@
 """The lent inputs of one batch in a view, and the checks that they need.
 
+node/view/worker/lending.py says what a lent input is.
+
 The server examines a user's file after each read. A layer that refers to the file does
 not, so a run at home counts only if nothing has happened to it from start to end.
 
@@ -25,7 +27,10 @@ from records.record import Record
 
 
 class LentInputs:
-    """`lent` has them by path. With `is_all`, they must keep their inode numbers."""
+    """Checks that a batch's lent inputs stay unchanged, and makes the steps for them.
+
+    `lent` has the inputs by path. With `is_all`, they must keep their inode numbers.
+    """
 
     def __init__(
         self,
@@ -38,20 +43,21 @@ class LentInputs:
         self._job = job
         self._lent = lent
         self._is_all = is_all
-        self.unstored = {  # those that the caller supplies
+        self.unstored = {  # the inputs whose bytes come from the caller
             path: entry
             for path, entry in lent.items()
             if job.stored.get(path) == (entry.digest, AT_CALLER)
         }
         self._in_place = self.unstored if job.caller.is_here else {}
-        self._changed: set[str] = set()  # at the start
+        self._changed: set[str] = set()  # paths that had changed before the start
         self._direct: dict[Entry, str] = {}  # the user's files in a layer: real paths
-        self._looks: dict[str, tuple[int, ...]] = {}  # of those, at the start
+        self._looks: dict[str, tuple[int, ...]] = {}  # their status at the start
 
     def begin(self, first: Record, shown: str) -> Void | None:
-        """Look at them, also where they are `shown`; return why the first run fails.
+        """Check the inputs; return why the first run is void, if one has changed.
 
-        Raises OSError if the run has to start again, with copies.
+        `shown` is where the server shows the directory. Raises OSError if an input is
+        missing there, so that the run has to start again with copies.
         """
         found = {}
         for path, entry in self._in_place.items():
@@ -90,9 +96,8 @@ class LentInputs:
             try:
                 look = look_at(self._contents.originals.locate(entry.digest)[1])
             except FileChanged:
-                if (
-                    entry.digest not in self._contents.held
-                ):  # A delivery keeps it there.
+                # If a delivery has replaced the file, it has kept it in the store.
+                if entry.digest not in self._contents.held:
                     return Void(Lack.VERSION, INPUT_CHANGED.format(path))
                 look = ()
             if path in self._changed or look != self._looks.get(path, look):
@@ -105,6 +110,7 @@ class LentInputs:
         return None
 
     def _named_by(self, record: Record) -> Iterator[tuple[str, Entry]]:
+        """Yield the files in place that a task has as inputs."""
         paths = [file.name for file in record.needs.files]
         for path in self._in_place if record.needs.data.unlisted_bytes else paths:
             if path in self._in_place:

@@ -25,7 +25,7 @@ VOID_GRACE_S = 0.2  # for a trap to clean up; a stub waits meanwhile
 
 
 class LocalRun:
-    """One run."""
+    """A run that this node has been granted, and the capture of its output."""
 
     def __init__(self, key: str, record: Record, capture: OutputCapture) -> None:
         self.key = key
@@ -33,11 +33,14 @@ class LocalRun:
         self.capture = capture
         self.attempt = 1
         self.units: Mapping[str, Sequence[int]] = {}  # its counted resources
-        self.stop: tuple[str, float] | None = None  # why, and the grace, if it is to
+        self.stop: tuple[str, float] | None = None  # an order to stop: why, and grace
 
 
 class LocalRange:
-    """Runs that take turns. Once it is closed, no further one starts."""
+    """A range of runs that this node executes one after another.
+
+    Once it is closed, no further one starts.
+    """
 
     def __init__(self, key: str, is_open: bool) -> None:
         self.key = key
@@ -84,8 +87,10 @@ class RunBatch:
         """Learn which run is the last. Those after it wait again."""
         runs = [self.run, *self.followers]
         count = len(execution.quick_ends)
-        self.quick, self.run = list(zip(runs, execution.quick_ends)), runs[count]
-        self.range.waiting[:0], self.followers = runs[count + 1 :], []
+        self.quick = list(zip(runs, execution.quick_ends))
+        self.run = runs[count]
+        self.range.waiting[:0] = runs[count + 1 :]
+        self.followers = []
         for run, end in self.quick:
             run.capture.out.write(end.out)
             run.capture.errors.write(end.err)

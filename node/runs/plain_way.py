@@ -25,7 +25,7 @@ from records.ways import Way
 
 
 class PlainWay:
-    """The files of one run."""
+    """Prepares and collects the files of one run in a plain workspace."""
 
     def __init__(
         self, slots: ReusableWorkspaces, run: GrantedRun, recorder: LackRecorder

@@ -13,7 +13,7 @@ from node.workspace.run_files import LINGER_LARGE_S, RunFiles
 
 
 class SharedWay:
-    """The files of one run."""
+    """Prepares and collects the files of one run in the node's working directory."""
 
     def __init__(self, files: RunFiles, run: GrantedRun) -> None:
         self._files = files

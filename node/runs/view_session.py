@@ -1,4 +1,4 @@
-"""A batch's dealings with the server of its view, from `begin` to `leave`."""
+"""The messages that a batch exchanges with the server of its view."""
 
 from __future__ import annotations
 
@@ -41,13 +41,17 @@ class ViewReport(NamedTuple):
 
     waited_s: float = 0.0  # for the caller's files, at most
     is_untraced: bool = False  # see Detail
-    is_covered: bool = False  # likewise
-    lacks_programs: bool = False  # the trace of their grant does
+    is_covered: bool = False  # see Detail
+    lacks_programs: bool = False  # They used programs that the grant's trace lacks.
     whole: tuple[str, ...] | None = None  # see Detail
 
 
 class ViewSession:
-    """The first run's grant stands for the whole batch."""
+    """One batch's connection to the server of its view.
+
+    Call `attach`, `begin` and `enter` before the runs, `report_end` whenever some have
+    ended, and `leave` at last. The first run's grant stands for the whole batch.
+    """
 
     job: KnownJob
     server: ViewProcess
@@ -68,14 +72,14 @@ class ViewSession:
             submitter and (submitter.is_tools_only or submitter.monitors_itself)
         )
         self.is_unsent_result: Callable[[str], bool] = lambda path: False
-        self.in_parts: Mapping[str, Entry] = {}  # the divisible inputs that it lacks
-        self.admission: SentBegin | None = None  # while the server knows this batch
+        self.in_parts: Mapping[str, Entry] = {}  # the divisible inputs not stored here
+        self.sent_begin: SentBegin | None = None  # while the server knows this batch
         is_served = self.way is Way.FULL and "caller" in self.grant
         self._usage = usage_of(run.record) if is_served else None
         self._pack_fetch: PackFetch | None = None
         self._shown = ""  # where the server shows the directory
-        self._counted_s = 0.0  # the server's count of waiting, when it was last asked
-        self._fetched_s = 0.0  # in the waits that are over
+        self._counted_s = 0.0  # the `waited` of the server's latest answer
+        self._fetched_s = 0.0  # the total length of the waits that are over
         self._awaits_packs = False
         self._waits_since: float | None = None
 
@@ -86,7 +90,7 @@ class ViewSession:
         job = self.job = await self._views.job_of(self._record, self._key)
         self.server = await self._views.attach(self, job, self.way)
         if self._usage:
-            self._pack_fetch = self._views.prime(self, job, self._usage)
+            self._pack_fetch = self._views.fetch_packs(self, job, self._usage)
 
     async def begin(self, earlier: Mapping[str, Entry]) -> None:
         """Ask the server to show the directory, with the results of earlier tasks."""
@@ -118,7 +122,7 @@ class ViewSession:
             "may_gain_rights": self._may_gain_rights,
             "native_code": self._required_code(),
         }
-        self.admission = self._views.admit(self, request)
+        self.sent_begin = self._views.send_begin(self, request)
 
     def _required_code(self) -> str:
         """Return the only architecture whose programs the runs may read, if any.
@@ -138,34 +142,36 @@ class ViewSession:
 
     async def enter(self, lent: Mapping[str, Entry]) -> BeginAnswer | None:
         """Wait until the view is ready; return its plan, or None if the run is void."""
-        begun = self.admission
-        assert begun is not None
+        sent_begin = self.sent_begin
+        assert sent_begin is not None
         await self._views.await_ready(self.server)
-        answer = await begun.answer
+        answer = await sent_begin.answer
         if "error" in answer:
-            self.admission = None
+            self.sent_begin = None
             self.recorder.note(f"{UNMOUNTED}: {answer['error']}", Lack.NO_VIEW)
             return None
         if self._pack_fetch is not None:
-            await self._await_packs(begun, self._pack_fetch)
+            await self._await_packs(sent_begin, self._pack_fetch)
         elif self.way is Way.LOCAL and self.job.caller.is_here:
             self._views.watch(self, self.job, self._record)
         self._shown = answer["directory"]
-        await self._lend(begun.request["job"], lent)
-        self._counted_s = begun.waited_s or answer["waited"]
+        await self._lend(sent_begin.request["job"], lent)
+        self._counted_s = sent_begin.waited_s or answer["waited"]
         return answer
 
     async def _lend(self, job: str, lent: Mapping[str, Entry]) -> None:
+        """Tell the server where those lent inputs are that it does not know yet."""
         stored = self.job.stored
         told = self.job.told.setdefault((self.server.pid, self._shown), {})
-        news = {p: stored[p] for p in lent if stored.get(p) != told.get(p)}
-        if news:
-            request: LendRequest = {"do": "lend", "job": job, "at": news}
+        untold = {p: stored[p] for p in lent if stored.get(p) != told.get(p)}
+        if untold:
+            request: LendRequest = {"do": "lend", "job": job, "at": untold}
             with suppress(OSError):  # The server has ended, which voids the run.
                 await self.server.ask(request)
-                told.update(news)
+                told.update(untold)
 
-    async def _await_packs(self, begun: SentBegin, pack_fetch: PackFetch) -> None:
+    async def _await_packs(self, sent_begin: SentBegin, pack_fetch: PackFetch) -> None:
+        """Pass the caller's hints to the server, and wait for the job's packs."""
         assert self._usage is not None
         self._awaits_packs = True
         self.on_waiting(True)
@@ -174,7 +180,7 @@ class ViewSession:
             "do": "expect",
             "folders": folders,
             "exact": pack_fetch.is_exact,
-            "job": begun.request["job"],
+            "job": sent_begin.request["job"],
             "usage": self._usage.key,
         }
         self.server.send(notice)
@@ -193,9 +199,9 @@ class ViewSession:
         self.recorder.note(what, kind)
 
     def belongs_to(self, view_key: str) -> bool:
-        """Return whether the server knows its job by a key."""
-        admission = self.admission
-        return admission is not None and view_key == admission.request["job"]
+        """Return whether a key is the server's name for this batch's job."""
+        sent_begin = self.sent_begin
+        return sent_begin is not None and view_key == sent_begin.request["job"]
 
     def on_waiting(self, is_waiting: bool) -> None:
         """Learn whether its job is waiting for the caller's files now."""
@@ -204,62 +210,76 @@ class ViewSession:
         self._waits_since = time.monotonic() if is_waiting else None
 
     def fetching_s(self) -> float:
-        """Return how long it has waited for its caller's files and programs so far."""
+        """Return how long the batch has waited for the caller's files so far."""
         since = self._waits_since
         return self._fetched_s + (0.0 if since is None else time.monotonic() - since)
 
     def as_parent(self, lasting_id: str) -> ParentTask | None:
-        """Return what it hands down to the tasks that it adds on this node."""
+        """Return what a task inherits if the running task adds it on this node."""
         index = self.job.index
         needs = self._record.needs
         if needs.submitter is None or not self.way.has_callers_programs:
             return None
         first = index.outer or index
-        claim = first.scope, first.signature, self.job.since_ns
-        outer = OuterScope(*claim, index.scope.directory, lasting_id)
+        outer = OuterScope(
+            scope=first.scope,
+            signature=first.signature,
+            since_ns=self.job.since_ns,
+            directory=index.scope.directory,
+            holder=lasting_id,
+        )
         return ParentTask(outer, needs.submitter, needs.file(CATALOG_NAME))
 
     # --- after them -------------------------------------------------------------------
 
-    async def account(self, has_succeeded: bool) -> ViewReport:
-        """Hear the last denials. Raises OSError if the server has ended."""
-        assert self.admission is not None
+    async def report_end(self, has_succeeded: bool) -> ViewReport:
+        """Tell the server that runs have ended, and return its report on them.
+
+        All their denials arrive before this returns. Raises OSError if the server has
+        ended.
+        """
+        assert self.sent_begin is not None
         request: EndRequest = {
             "do": "end",
-            "job": self.admission.request["job"],
+            "job": self.sent_begin.request["job"],
             "usage": self._usage if has_succeeded else None,
             "in parts": list(self.in_parts),
         }
         answer = await self.server.ask(request)
         before_s = self._counted_s
         self._counted_s = answer["waited"]
-        self.admission = self.admission._replace(waited_s=self._counted_s)
-        account = self._compared(answer, ViewReport(self._counted_s - before_s))
+        self.sent_begin = self.sent_begin._replace(waited_s=self._counted_s)
+        report = self._with_coverage(answer, ViewReport(self._counted_s - before_s))
         if not self.in_parts:
-            return account
+            return report
         whole = {self.in_parts[p]: key for p, key in answer["whole"].items()}
         for entry, key in whole.items():
             if self._files.expects_more(self._record):
                 await self._views.assemble(entry, key)
-        return account._replace(whole=tuple(entry.digest for entry in whole))
+        return report._replace(whole=tuple(entry.digest for entry in whole))
 
-    def _compared(self, answer: EndAnswer, account: ViewReport) -> ViewReport:
-        """Add whether the grant's trace would do."""
+    def _with_coverage(self, answer: EndAnswer, report: ViewReport) -> ViewReport:
+        """Add to a report whether the grant's trace has all that the runs used."""
         if self.way is Way.LOCAL:
-            return account
+            return report
         has_data, has_programs = answer["gaps"]
         trace = self.grant.get("trace")
         # Another trace may have been made during this run, and so have its data.
         may_lack_data = has_data or answer["has_read_data"]
         if trace is None:
-            return account._replace(is_untraced=may_lack_data, lacks_programs=True)
+            return report._replace(is_untraced=may_lack_data, lacks_programs=True)
         if answer["in"] != self._files.contents.path(trace.digest):
-            return account._replace(lacks_programs=not may_lack_data)
+            return report._replace(lacks_programs=not may_lack_data)
         is_covered = not (has_data or has_programs)
-        return ViewReport(account.waited_s, has_data, is_covered, has_programs)
+        return ViewReport(
+            waited_s=report.waited_s,
+            is_untraced=has_data,
+            is_covered=is_covered,
+            lacks_programs=has_programs,
+        )
 
     def void_by_silence(self) -> Void:
-        """Return what runs have lacked if the server cannot tell what they did."""
+        """Return why runs are void if the server cannot tell what they did."""
         if self.server.is_open:
             return Void(Lack.CALLER, f"{self._record.adder} does not answer")
         return Void(Lack.SERVER, ENDED)
@@ -267,17 +287,19 @@ class ViewSession:
     def start_trace(self, run: FinishedRun, is_untraced: bool) -> None:
         """Have a trace made after a success, if its job is worth one."""
         record = run.record
-        submitter = run.record.needs.submitter
+        submitter = record.needs.submitter
         if not (submitter and submitter.wants_trace and "caller" in self.grant):
             return
         has_more = submitter.has_open_job or self._files.expects_more(record)
-        if record.label and has_more and self.admission is not None:
+        if record.label and has_more and self.sent_begin is not None:
             success = UntracedRun(record, run.key, self.grant.get("trace"), is_untraced)
-            self._views.trace(self, self.admission.request["job"], self._shown, success)
+            self._views.trace(
+                self, self.sent_begin.request["job"], self._shown, success
+            )
 
     def leave(self) -> None:
         """Undo `attach` and `begin`."""
-        admission = self.admission
-        self.admission = None
+        sent_begin = self.sent_begin
+        self.sent_begin = None
         self.on_waiting(False)
-        self._views.detach(self, admission)
+        self._views.detach(self, sent_begin)

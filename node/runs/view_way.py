@@ -57,10 +57,11 @@ if TYPE_CHECKING:
 DIRECTORY_SCRATCH = "directory", "work"
 ROOT_SCRATCH = "root", "root-work"
 
-BATCH_GROWTH = 8
-LENT_FROM = 200  # inputs of a call without a label
+BATCH_GROWTH = 8  # A batch that was used up lets the next be this many times as long.
+# If a call without a label has more inputs than this, all of them are lent.
+LENT_FROM = 200
 
-
+# The code that a task's parent process needs to mount the view, and to reset it.
 SOURCES = [
     program.source_of("node/kernel/namespaces.py"),
     program.source_of("node/kernel/rename_filter.py"),
@@ -69,14 +70,16 @@ UNDOING = program.source_of("node/view/writes/undoing.py")
 
 
 class ViewWay:
-    """The files of a run, and of those after it that can share its view."""
+    """Prepares and collects the files of a batch of runs that share one view."""
 
     def __init__(
         self, views: ViewKeeper, runs: Sequence[GrantedRun], recorder: LackRecorder
     ) -> None:
-        self._visit = ViewSession(views, runs[0], recorder)
+        self._session = ViewSession(views, runs[0], recorder)
         self._recorder = recorder
-        self._runs, self._record, self._way = runs, runs[0].record, self._visit.way
+        self._runs = runs
+        self._record = runs[0].record
+        self._way = self._session.way
         self._directory = RunDirectory(views.slots, runs[0], self._way)
         self._directory.takes_all_results = EARLIER_RESULTS in misses_of(self._record)
         self._outside = OutsideFiles(views.slots.files.contents)
@@ -85,49 +88,49 @@ class ViewWay:
         self._earlier = NO_RESULTS.latest  # the results of earlier tasks
         self._lowers: list[str] = []  # of the directory, the highest first
         self._lower_root = ""
-        self._staying = LeftOnNode({})
+        self._left_on_node = LeftOnNode({})
         self._state = views.state_directory
         self._has_dropped = False
-        self._collected = 0  # runs
-        self.fetching_s = self._visit.fetching_s
+        self._collected = 0  # the number of runs that have been collected
+        self.fetching_s = self._session.fetching_s
 
     # --- before the runs --------------------------------------------------------------
 
     async def prepare(self) -> PreparedRun:
         """Build the workspace, and have the server show the caller's files."""
-        visit = self._visit
+        session = self._session
         directory = self._directory
-        await visit.attach()
+        await session.attach()
         if not self._record.needs.after:  # The server gets ready meanwhile.
-            await visit.begin(self._earlier)
-        received = await directory.take(visit.job.index.scope.directory)
+            await session.begin(self._earlier)
+        received = await directory.take(session.job.index.scope.directory)
         outside = await self._receive_outside(received)
         lay_out = partial(self._lay_out, received)
         void = await directory.fill(lay_out, self._build, received, outside)
         if void is not None:
             self._recorder.note(void.what, void.kind)
             return directory.prepared()
-        if visit.admission is None:
-            await visit.begin(self._earlier)
+        if session.sent_begin is None:
+            await session.begin(self._earlier)
         lent = self._layers.lent if self._layers else directory.slot.workspace.lent
-        plan = await visit.enter(lent)
+        plan = await session.enter(lent)
         task = directory.prepared()
         if plan is None:
             return task
         staying = plan["staying"]
         if staying:
-            self._staying = await directory.slot.thread.submit(LeftOnNode, staying)
+            self._left_on_node = await directory.slot.thread.submit(LeftOnNode, staying)
         self._lent = LentInputs(
-            directory.files.contents, visit.job, lent, self._lends_all
+            directory.files.contents, session.job, lent, self._lends_all
         )
         if any(self._record.needs.data):
             await self._check_lent(self._lent, plan["directory"])
         view = self._entry(plan, self._lent)
-        if "sealed" in visit.grant:
+        if "sealed" in session.grant:
             sealing = await directory.slot.thread.submit(
                 sealing_for,
                 self._runs[0],
-                visit.job,
+                session.job,
                 self._state,
                 "TMPDIR" not in task.variables,
             )
@@ -135,13 +138,14 @@ class ViewWay:
         return self._in_view(task, view)
 
     async def _check_lent(self, lent: LentInputs, shown: str) -> None:
-        visit = self._visit
+        """Check the lent inputs before the first run, and void it if one changed."""
+        session = self._session
         divisible = self._record.needs.data.divisible
-        if not visit.job.is_local:
-            visit.in_parts = {
+        if not session.job.is_local:
+            session.in_parts = {
                 p: e for p, e in lent.unstored.items() if e.digest in divisible
             }
-        through = f"/proc/{visit.server.pid}/root{shown}"
+        through = f"/proc/{session.server.pid}/root{shown}"
         void = await self._directory.slot.thread.submit(
             lent.begin, self._record, through
         )
@@ -158,14 +162,14 @@ class ViewWay:
             await await_outside(self._directory, received)
             return ()
         thread = self._directory.slot.thread
-        scope = self._visit.job.index.scope
+        scope = self._session.job.index.scope
         layout = await thread.submit(self._outside.inherit, received.outside, scope)
         self._directory.notes += layout.notes
         return layout.items.values()
 
     def _lay_out(self, received: ReceivedResults | None) -> Layout:
         """In the thread: decide where the inputs go; return those of the workspace."""
-        job = self._visit.job
+        job = self._session.job
         directory = self._directory
         needs = self._record.needs
         others = (run.record for run in islice(self._runs, 1, job.batch_length))
@@ -175,9 +179,10 @@ class ViewWay:
         if self._layers is not None:
             return Layout()
         layout = directory.lay_out(received)
-        for path, _ in needs.submitter.links if needs.submitter else ():
-            layout.drop(path)  # The environment itself is there.
-        self._visit.is_unsent_result = layout.is_unsent
+        if needs.submitter is not None:
+            for path, _ in needs.submitter.links:
+                layout.drop(path)  # The environment itself is there.
+        self._session.is_unsent_result = layout.is_unsent
         self._earlier = layout.earlier
         # A single call would spend longer on copies of its neighbours than on reading.
         is_many = len(layout.items) > LENT_FROM and self._way.has_callers_programs
@@ -188,16 +193,18 @@ class ViewWay:
     @property
     def _lends_all(self) -> bool:
         submitter = self._record.needs.submitter
-        return lending.needs_real_inodes(self._visit.job, self._way, submitter)
+        return lending.needs_real_inodes(self._session.job, self._way, submitter)
 
     def _build(self, layout: Layout) -> None:
+        """In the thread: make the mount points, the layers and the workspace."""
         directory = self._directory
-        index = self._visit.job.index
+        index = self._session.job.index
         scratch = directory.slot.folder
         workspace = directory.slot.workspace
         is_full = self._way is Way.FULL
         if directory.claim():
-            for name in DIRECTORY_SCRATCH + ROOT_SCRATCH * is_full:
+            names = DIRECTORY_SCRATCH + ROOT_SCRATCH if is_full else DIRECTORY_SCRATCH
+            for name in names:
                 os.mkdir(f"{scratch}/{name}")
         if self._layers is not None:
             self._layers.build(self._lends_all)
@@ -210,11 +217,11 @@ class ViewWay:
 
     def _entry(self, plan: BeginAnswer, lent: LentInputs) -> ViewEntry:
         """Return the steps that mount the view."""
-        visit = self._visit
+        session = self._session
         slot = self._directory.slot
         shown = plan["directory"]
         machine = plan["machine"]
-        through = f"/proc/{visit.server.pid}/root"
+        through = f"/proc/{session.server.pid}/root"
         layers = self._layers.paths if self._layers else []
         self._lowers = [*layers, through + shown]
         self._lower_root = through + machine
@@ -225,32 +232,39 @@ class ViewWay:
             steps.append(["overlay", machine, "outside", "root-work", "root"])
         submitter = self._record.needs.submitter
         if submitter and submitter.runs_clients_python and self._way is Way.LOCAL:
-            steps += _direct_packages(visit.job.index.scope)
+            steps += _direct_packages(session.job.index.scope)
         if submitter is not None and self._way is Way.DIRECTORY:  # the node's own venv
             steps += (
                 ["bind if there", to, f"directory/{at}"] for at, to in submitter.links
             )
         steps += [list(step) for step in plan["steps"]]
-        outside = "outside" * bool(machine)
+        outside = "outside" if machine else ""
         denials = through + plan["denials"]
         undoing = Undoing(UNDOING, upper, self._lowers, outside, denials)
         overlays = [".", "/"] if machine else ["."]
         if submitter and submitter.monitors_itself:
             overlays = []  # The rename filter would hide renames from its monitor.
         return ViewEntry(
-            SOURCES, visit.server.pid, slot.folder, steps, overlays, self._way, undoing
+            SOURCES,
+            session.server.pid,
+            slot.folder,
+            steps,
+            overlays,
+            self._way,
+            undoing,
         )
 
     def _in_view(self, task: PreparedRun, view: ViewEntry) -> PreparedRun:
-        scope = self._visit.job.index.scope
+        """Return a prepared run, changed so that it starts inside the view."""
+        scope = self._session.job.index.scope
         is_callers = self._way.has_callers_programs
         shown = scope.shown if is_callers else scope.directory
         variables = {**task.variables, "LEORONIC_WORKSPACE": shown, "PWD": shown}
         if is_callers:  # The directory is a mount, at which git would stop looking.
             variables.setdefault("GIT_DISCOVERY_ACROSS_FILESYSTEM", "1")
         submitter = self._record.needs.submitter
-        # A change to what stays on this node could not be pinned on one task.
-        is_alone = bool(self._staying.places)
+        # A change to what stays on this node could not be attributed to one task.
+        is_alone = bool(self._left_on_node.places)
         followers = self._layers.tasks[1:] if self._layers and not is_alone else ()
         return task._replace(
             directory=scope.directory,
@@ -269,29 +283,31 @@ class ViewWay:
 
     def drain(self) -> None:
         """Take note of all that the server has reported."""
-        self._visit.server.receive()
+        self._session.server.receive()
 
     def live_files(self) -> LiveFiles:
         """Return where the run's files are while it is in progress."""
         layer = self._outside.workspace
-        scope = self._visit.job.index.scope
+        scope = self._session.job.index.scope
         outside = OutsidePart(layer, self._lower_root, scope) if layer else None
         return LiveFiles(self._directory, self._lowers, outside)
 
     async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
-        """Hear the last denials, capture the results, and perhaps start a trace."""
-        visit = self._visit
+        """Await the last denials, capture the results, and perhaps start a trace."""
+        session = self._session
         directory = self._directory
         is_over = runs[-1].is_last
-        account = ViewReport()
-        silence = None
+        report = ViewReport()
+        unanswered = None
         try:
-            if visit.admission is not None:
+            if session.sent_begin is not None:
                 has_succeeded = any(run.has_succeeded and run.is_wanted for run in runs)
-                account = await visit.account(has_succeeded)
+                report = await session.report_end(has_succeeded)
         except OSError:
-            silence = visit.void_by_silence()
-        voids = [(run.is_last and self._recorder.void) or silence for run in runs]
+            unanswered = session.void_by_silence()
+        voids = [
+            (self._recorder.void if run.is_last else None) or unanswered for run in runs
+        ]
 
         def capture_all() -> list[CollectedRun]:
             return list(map(self._capture, runs, voids))
@@ -300,27 +316,27 @@ class ViewWay:
             submit = directory.finish if is_over else directory.slot.thread.submit
             captured = await submit(capture_all)
             for run, each in zip(runs, captured):
-                if account.lacks_programs and run.has_succeeded and not each.void:
-                    visit.start_trace(run, account.is_untraced)
+                if report.lacks_programs and run.has_succeeded and not each.void:
+                    session.start_trace(run, report.is_untraced)
         finally:
             self._collected += len(runs)
             if is_over:
                 self._adapt_batches()
-                visit.leave()
-        share = account.waited_s / (sum(run.took_s for run in runs) or 1.0)
+                session.leave()
+        share = report.waited_s / (sum(run.took_s for run in runs) or 1.0)
         return [
             each._replace(
                 waited_s=share * run.took_s,
-                is_untraced=account.is_untraced,
-                is_covered=account.is_covered,
-                whole=account.whole,
+                is_untraced=report.is_untraced,
+                is_covered=report.is_covered,
+                whole=report.whole,
             )
             for run, each in zip(runs, captured)
         ]
 
     def _adapt_batches(self) -> None:
         """Prepare for few tasks at once if this job's batches end early."""
-        job = self._visit.job
+        job = self._session.job
         prepared = len(self._layers.tasks) if self._layers else 0
         if self._collected < prepared:
             job.batch_length = 2 * self._collected
@@ -339,9 +355,11 @@ class ViewWay:
         void = void or view_limits.void_by_limit(run, self._way)
         final = None
         if void and void.kind is Lack.NO_VIEW and self._is_at_home:
-            void = view_limits.as_last_resort(void, run, self._visit.job.index.scope)
+            void = view_limits.as_last_resort(void, run, self._session.job.index.scope)
             if void.kind is Lack.VERSION:  # It may have moved a file here from outside.
-                run, void, final = run._replace(is_wanted=True), None, void
+                run = run._replace(is_wanted=True)
+                final = void
+                void = None
         if run.may_lack_a_rename:
             run = run._replace(notes=[*run.notes, view_limits.INTERRUPTED])
         has_written = run.is_last or bool(run.folder)
@@ -350,7 +368,9 @@ class ViewWay:
                 void = void or self._read_layers(run, workspace)
             if void:
                 return CollectedRun(void=void)
-            directory.notes += self._staying.notes(self._visit.grant.get("node", ""))
+            directory.notes += self._left_on_node.notes(
+                self._session.grant.get("node", "")
+            )
             capture = directory.capture_at(workspace.path)
             capture.root = self._outside.path
             changes = self._changes(run, workspace) if has_written else _unchanged(run)
@@ -358,11 +378,12 @@ class ViewWay:
         finally:
             if run.folder:
                 remove_tree(workspace.path)
-        return collected._replace(void=final, difference=sign and f"{sign} in a view")
+        difference = f"{sign} in a view" if sign else ""
+        return collected._replace(void=final, difference=difference)
 
     @property
     def _is_at_home(self) -> bool:
-        """Whether it has had a view on the caller's machine, where all else is real."""
+        """Whether the batch has had a view on the caller's own machine."""
         return self._way is Way.LOCAL and bool(self._lowers)
 
     def _read_layers(
@@ -379,14 +400,15 @@ class ViewWay:
             workspace.beneath = layer.beneath
             if run.is_last:
                 lent = self._layers.lent if self._layers else workspace.lent
-                self._visit.job.written.update(lent.keys() & layer.beneath.keys())
+                self._session.job.written.update(lent.keys() & layer.beneath.keys())
             is_outside_read = run.is_last and self._way is Way.FULL
             return self._read_outside() if is_outside_read else None
         except OSError:
-            return self._recorder.void or self._visit.void_by_silence()
+            return self._recorder.void or self._session.void_by_silence()
 
     def _read_outside(self) -> Void | None:
-        scope = self._visit.job.index.scope
+        """Examine the writes outside the directory; a changed file voids the run."""
+        scope = self._session.job.index.scope
         notes = self._directory.notes
         layer = self._outside.read(self._lower_root, scope)
         if layer.dropped:
@@ -401,16 +423,17 @@ class ViewWay:
     def _changes(
         self, run: FinishedRun, workspace: WorkspaceDirectory
     ) -> Changes | None:
-        """Return what is to go home."""
+        """Return the changes that are to be delivered to the caller."""
         changes = self._directory.changes(run, workspace)
         given = run.record.needs.workspace
         if changes is None or not run.is_last:
             return changes
         old = [e for e in changes.entries if e.base and e.kind is not Kind.DIRECTORY]
-        if old[1:] and any(
+        is_rewritten = (
             e.kind is Kind.FILE and e.inode is not InodeFate.NEW for e in old
-        ):
-            self._visit.job.rewrites_files = True
+        )
+        if len(old) > 1 and any(is_rewritten):
+            self._session.job.rewrites_files = True
         changes = self._outside.added_to(changes, workspace)
         if self._has_dropped and given and given.mirror:
             kept = _without_mirrored(changes.entries)
@@ -421,7 +444,7 @@ class ViewWay:
 
     def discard(self) -> None:
         """Stop building, and remove the workspace."""
-        self._visit.leave()
+        self._session.leave()
         self._directory.discard()
 
 

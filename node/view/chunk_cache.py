@@ -52,7 +52,7 @@ def inflate(stored: bytes) -> bytes:
 
 
 class ChunkCache:
-    """The cache in a state directory. Several processes may use it."""
+    """The fetched chunks in a state directory. Several processes may use it."""
 
     def __init__(self, state: str) -> None:
         self._state = state

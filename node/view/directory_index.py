@@ -35,23 +35,25 @@ _parsed: Remembered[Mapping[str, Folder]] = Remembered(ROWS_MAX)
 
 
 class Scope(NamedTuple):
-    """Who the caller is, and which of its paths a job has a claim on."""
+    """Describes the caller, and the paths on its machine that a job may read."""
 
     directory: str  # without links, as all other paths here
-    shown: str  # the same as the shell names it
+    shown: str  # the directory as the shell names it
     home: str
     uid: int
     gid: int
-    named: Sequence[str]  # outside the directory, by the line or through links
-    named_folders: Sequence[str]  # those that are directories, or are written in
-    written: Sequence[str]  # outside, named, and not there yet
-    prefixes: Sequence[str]  # of the programs on the PATH, and of modules
+    # Existing paths outside the directory that the command names, or links lead to.
+    named: Sequence[str]
+    named_folders: Sequence[str]  # the directories in `named`, and above `written`
+    written: Sequence[str]  # like `named`, but these paths do not exist yet
+    prefixes: Sequence[str]  # the installations of programs on the PATH, and of modules
     mounts: Mapping[str, str]  # a file system's mount point -> its source
     unignored: Sequence[str]  # named directories that were too large to be sent
     consent: Consent | None = None  # None in a scope of version 1.3
     own: Sequence[str] = ()  # the user's folders among the system's, as /opt/proj is
-    # Outside paths that its code spells out, which gives no claim, and all named files
-    # in /tmp. A file has its likeness.place_of, a folder "/", and anything else ''.
+    # The paths outside the directory that appear in the job's code, and the `named`
+    # ones in /tmp. Being listed here does not entitle the job to read a path. The value
+    # is likeness.place_of for a file, "/" for a folder, and '' for anything else.
     spelled: Mapping[str, str] = {}
     caseless: Sequence[str] = ()  # folders on disks that ignore the case of names
     is_in_git: bool = False  # The directory is in a working tree.
@@ -98,7 +100,7 @@ class Scope(NamedTuple):
 
 
 class OuterScope(NamedTuple):
-    """For a job that was added inside a view: the claim on the first caller's files."""
+    """The first caller's scope, as inherited by a job that was added inside a view."""
 
     scope: Scope
     signature: str
@@ -125,12 +127,12 @@ class DirectoryIndex(NamedTuple):
     followed: Sequence[str]  # links that the workspace has a copy of the target for
     mode: int  # the permissions of the directory itself
     outer: OuterScope | None = None
-    withheld: Mapping[str, FileRow] = {}  # from the prefetch; by path, listed or not
+    withheld: Mapping[str, FileRow] = {}  # files kept out of the prefetch, by path
     names: str = ""  # the key of what the caller keeps besides; see added_names.py
     examined_max: int = entries.SIGNED_MAX  # see indexing.list_folder
 
     def as_mounted(self) -> DirectoryIndex:
-        """Return it with the scope that its tasks see."""
+        """Return the index with the scope that its tasks see."""
         directory, shown = map(as_task_sees, self.scope[:2])
         scope = self.outer.scope if self.outer else self.scope
         return self._replace(scope=scope._replace(directory=directory, shown=shown))
@@ -157,7 +159,7 @@ class DirectoryIndex(NamedTuple):
         return self.folders.get(parent, {}).get(name)
 
     def amended(self, changes: Mapping[str, FileRow | None]) -> DirectoryIndex:
-        """Return it with other entries for some paths; None removes one."""
+        """Return the index with other entries for some paths; None removes one."""
         folders = dict(self.folders)
         for parent in {path.rpartition("/")[0] for path in changes} & folders.keys():
             folders[parent] = dict(folders[parent])
@@ -179,7 +181,7 @@ class DirectoryIndex(NamedTuple):
 
 
 def pack_index(index: DirectoryIndex) -> bytes:
-    """Return it as compressed JSON, with a line for each folder."""
+    """Return an index as compressed JSON, with a line for each folder."""
     lines = [
         _lines.get(path, rows)
         or _lines.put(path, rows, entries.as_json({path: rows})[1:-1], len(rows) + 1)
@@ -192,7 +194,7 @@ def pack_index(index: DirectoryIndex) -> bytes:
 
 def _folders(value: object) -> dict[str, Folder]:
     return {
-        path and parse_absolute("/" + path)[1:]: entries.parse_folder(folder)
+        (parse_absolute("/" + path)[1:] if path else ""): entries.parse_folder(folder)
         for path, folder in mapping(value).items()
     }
 
@@ -278,8 +280,13 @@ def _consent(value: object) -> Consent:
 
 def _outer(value: object) -> OuterScope:
     scope, signature, since_ns, directory, holder = sequence(value)
-    claim = _scope(scope), string(signature), entries.whole(since_ns)
-    return OuterScope(*claim, parse_absolute(directory), string(holder))
+    return OuterScope(
+        scope=_scope(scope),
+        signature=string(signature),
+        since_ns=entries.whole(since_ns),
+        directory=parse_absolute(directory),
+        holder=string(holder),
+    )
 
 
 def _texts_by_path(value: object) -> dict[str, str]:

@@ -21,7 +21,7 @@ Span = Tuple[int, int]  # the offsets of a start and an end
 
 
 class ServedBytes:
-    """Those of one file, in the order of the reads."""
+    """The parts of one file that the kernel was given, in the order of the reads."""
 
     __slots__ = "checksum", "is_known", "size", "spans"
 

@@ -36,6 +36,8 @@ TOP = "/"  # the folder and the name under which the directory itself is entered
 
 
 class _FolderNames(NamedTuple):
+    """The names in one folder, and those of them that are folders or links."""
+
     inodes: Mapping[str, int]
     folders: Sequence[str]
     links: Sequence[str]
@@ -80,7 +82,8 @@ def read_names(
         names = _current_names(f"{top}/{path}", room, is_exact)
         if names is None:
             continue
-        found[path], room = names.inodes, room - len(names.inodes)
+        found[path] = names.inodes
+        room -= len(names.inodes)
         links += [join(path, name) for name in names.links]
         for name in names.folders:
             child = join(path, name)
@@ -99,7 +102,8 @@ def _current_names(
 ) -> _FolderNames | None:
     """List a folder, unless its time shows that it has the names of an earlier call."""
     try:
-        now_ns, status = time.time_ns(), os.stat(folder)
+        now_ns = time.time_ns()
+        status = os.stat(folder)
     except OSError:
         return None
     version = status.st_dev, status.st_ino, status.st_ctime_ns
@@ -125,7 +129,7 @@ def _names_in(folder: str, most: int) -> _FolderNames | None:
             is_folder = each.is_dir(follow_symlinks=False)
             is_shown = is_folder or each.is_symlink() or each.is_file()
             if is_shown and not is_ours(each.name):
-                names[each.name + "/" * is_folder] = each.inode()
+                names[each.name + "/" if is_folder else each.name] = each.inode()
                 if each.is_symlink():
                     links.append(each.name)
         return _FolderNames(names, [n[:-1] for n in names if n[-1] == "/"], links)
@@ -140,9 +144,10 @@ def _parse_names(value: object) -> dict[str, int]:
 
 
 class AddedNames:
-    """Those in one state directory, by a hash, so that equal ones are stored once.
+    """Stores the names that directories had at the add, in one state directory.
 
-    A key may have a second hash, of the folders that differ from those of the first.
+    The key is a hash, so equal listings are stored once. A key may have a second hash,
+    of the folders that differ from those of the first.
     """
 
     def __init__(self, state: str, kind: str = "names") -> None:

@@ -26,11 +26,11 @@ from records.checks import mapping
 TICK_NS = 2 * 10**9  # by which a folder's time may lag, on the coarsest disks
 
 
-def confirm(source: FileSource, asker: Requester, request: Head) -> Head:
+def confirm(source: FileSource, requester: Requester, request: Head) -> Head:
     """On the caller's machine: answer such a request. Blocks on the disk."""
     known_ns = entries.whole(request["known"]) - TICK_NS
     renewed = []
-    changed = list(_relisted(source, asker, mapping(request["listed"])))
+    changed = list(_relisted(source, requester, mapping(request["listed"])))
     is_exact = lru_cache(maxsize=None)(has_exact_times)
     for given, seen in mapping(request["stamps"]).items():
         folder = entries.parse_absolute(given)
@@ -42,8 +42,8 @@ def confirm(source: FileSource, asker: Requester, request: Head) -> Head:
             renewed.append(folder)
         names: Iterable[str] = stamps
         # A stamp cannot be guessed, so only the absence of a name would tell anything.
-        if all(stamps.values()) or source.may_look_up(asker, folder, stamps):
-            names = _differing(folder, stamps, asker.since_ns)
+        if all(stamps.values()) or source.may_look_up(requester, folder, stamps):
+            names = _differing(folder, stamps, requester.since_ns)
         changed += (places.child_of(folder, name) for name in names)
     return {"changed": changed, "renewed": renewed}
 
@@ -75,11 +75,11 @@ def _differing(
 
 
 def _relisted(
-    source: FileSource, asker: Requester, listed: Mapping[str, object]
+    source: FileSource, requester: Requester, listed: Mapping[str, object]
 ) -> Iterator[str]:
     for path, names in listed.items():
         try:
-            now = source.listing(asker, entries.parse_absolute(path))
+            now = source.listing(requester, entries.parse_absolute(path))
             if names != entries.hash_of_names(now):
                 yield path
         except Denied:

@@ -37,9 +37,10 @@ NOWHERE = "/proc"  # stands for a path on the wrong side of a view's root
 
 
 class Exposure:
-    """The rules for one scope. `own` are the node's state directory and its cookies.
+    """Decides which of the caller's files other nodes may read under one scope.
 
-    The files in the `relayed` directories have passed another machine's filter.
+    `own` are the node's state directory and its cookies. The files in the `relayed`
+    directories have passed another machine's filter.
     """
 
     def __init__(

@@ -57,7 +57,7 @@ def answer(
     holders: OrderedDict[str, Sequence[str]],
 ) -> bytes:
     """In a thread: answer a node. Raises KeyError or ValueError for a bad request."""
-    asker = Requester(
+    requester = Requester(
         string(request["job"]), entries.whole(request["since"]), node == HOME
     )
     kind = request["ask"]
@@ -69,20 +69,20 @@ def answer(
         return join_message({}, b"".join(map(with_length, answers)))
     try:
         if kind in ("list", "look up", "examine"):
-            return _list(source, asker, request)
+            return _list(source, requester, request)
         if kind == "read":
-            return _read(source, asker, request, node, holders)
+            return _read(source, requester, request, node, holders)
         if kind == "sum":
             version = parse_absolute(request["path"]), parse_row(request["row"])
             spans = parse_spans(request["spans"])
-            return join_message({"sum": source.checksum(asker, *version, spans)})
+            return join_message({"sum": source.checksum(requester, *version, spans)})
         if kind in ("confirm", "note"):
             rows = mapping(request["read"]).items()
             read = {parse_absolute(path): parse_row(row) for path, row in rows}
-            found = confirm(source, asker, request) if kind == "confirm" else {}
+            found = confirm(source, requester, request) if kind == "confirm" else {}
             changed = set(sequence(found.get("changed", [])))
             source.note_read(
-                asker, {p: read[p] for p in read if changed.isdisjoint(descent(p))}
+                requester, {p: read[p] for p in read if changed.isdisjoint(descent(p))}
             )
             return join_message(found)
         if kind == "take":
@@ -90,30 +90,32 @@ def answer(
                 list(map(string, sequence(request[name])))
                 for name in ("needed", "optional")
             )
-            return join_message(source.take(asker, needed, optional)._asdict())
+            return join_message(source.take(requester, needed, optional)._asdict())
     except Denied as denial:
         return join_message({"denied": denial.why, "path": denial.path})
     raise ValueError("that is not a request")
 
 
-def _list(source: FileSource, asker: Requester, request: Mapping[str, object]) -> bytes:
+def _list(
+    source: FileSource, requester: Requester, request: Mapping[str, object]
+) -> bytes:
     path = parse_absolute(request["path"])
     if request["ask"] == "look up":
-        found = source.look_up(asker, path, string(request["name"]))
+        found = source.look_up(requester, path, string(request["name"]))
     elif request["ask"] == "examine":
         names = list(map(string, sequence(request["names"])))
-        found = source.examine(asker, path, names)
+        found = source.examine(requester, path, names)
     else:
-        lookups = request.get("unless_huge") and source.lookups_in(asker, path)
+        lookups = request.get("unless_huge") and source.lookups_in(requester, path)
         if lookups:
             return join_message({"lookups": lookups})
-        return join_message({}, source.packed_listing(asker, path))
+        return join_message({}, source.packed_listing(requester, path))
     return join_message({}, entries.pack(found))
 
 
 def _read(
     source: FileSource,
-    asker: Requester,
+    requester: Requester,
     request: Mapping[str, object],
     node: str,
     holders: OrderedDict[str, Sequence[str]],
@@ -143,26 +145,31 @@ def _read(
         return [number for number in numbers if number not in referred]
 
     if request.get("is_small"):  # a guess, which --resume must not count
-        asker = asker._replace(job="")
+        requester = requester._replace(job="")
     if request.get("input"):  # --resume compares those for each task.
-        asker = asker._replace(job="", input=DIGEST(request["input"]))
-        source.check_input(asker.input, path)
+        requester = requester._replace(job="", input=DIGEST(request["input"]))
+        source.check_input(requester.input, path)
     try:
-        chunks = source.read(asker, path, row, wanted, claim)
+        chunks = source.read(requester, path, row, wanted, claim)
     except Denied as denial:
         now = source.successor(path, row) if denial.why == entries.CHANGED else row
         if now == row:
             raise
         return join_message({"denied": denial.why, "path": path, "now": now})
     sizes = [(number, len(data)) for number, data in chunks.items()]
-    stays = asker.is_at_home and bool(chunks)
-    stays = stays and (bool(asker.input) or source.is_withheld(asker, path, row))
+    stays = requester.is_at_home and bool(chunks)
+    stays = stays and (
+        bool(requester.input) or source.is_withheld(requester, path, row)
+    )
     fields = {"sizes": sizes, "referred": list(referred.items()), "stays": stays}
     return join_message(fields, b"".join(chunks.values()))
 
 
 class FileService:
-    """One node's answers. `find` gets a content into the store."""
+    """Answers workers' requests for the files of the jobs that this node has added.
+
+    `find` gets a content into the store.
+    """
 
     def __init__(
         self,

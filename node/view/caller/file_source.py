@@ -62,7 +62,7 @@ FUTURE_NS = 10**9  # a later time is a clock's fault, not a change
 
 
 class Requester(NamedTuple):
-    """On whose behalf a request is made."""
+    """The job and the node on whose behalf a request is made."""
 
     job: str  # its label
     since_ns: int  # when it was added; 0 if other tasks may prepare files for it
@@ -71,7 +71,7 @@ class Requester(NamedTuple):
 
 
 class SourceSite(NamedTuple):
-    """What all answers of one node share."""
+    """The parts of a node that all its FileSource objects share."""
 
     contents: ContentStore
     own: Sequence[str]  # its state directory and its cookies
@@ -84,11 +84,11 @@ class TakenFiles(NamedTuple):
     """The answer to `take`."""
 
     files: Sequence[File]  # the stored contents
-    withheld: Mapping[str, str]  # path -> where it is; '' unless the asker is at home
+    withheld: Mapping[str, str]  # path -> where it is; '' for another node's request
 
 
 class FileSource:
-    """The answers for the jobs with one index."""
+    """Answers requests for the listings and files of the jobs that have one index."""
 
     def __init__(self, index: DirectoryIndex, site: SourceSite) -> None:
         self._index = index
@@ -123,7 +123,7 @@ class FileSource:
 
     # --- names ------------------------------------------------------------------------
 
-    def packed_listing(self, asker: Requester, path: str) -> bytes:
+    def packed_listing(self, requester: Requester, path: str) -> bytes:
         """Return a listing as it travels.
 
         A job's workers all ask for the same large folders at once. Many threads
@@ -132,31 +132,33 @@ class FileSource:
         is_common = self._scope.is_system(path) or places.is_within(
             path, self._scope.directory
         )
-        if not (asker.since_ns and is_common):
-            return entries.pack_folder(self.listing(asker, path))
+        if not (requester.since_ns and is_common):
+            return entries.pack_folder(self.listing(requester, path))
         with self._turn:
             if time.monotonic() > self._shared_until:
-                self._shared, self._shared_until = {}, time.monotonic() + SHARED_S
-            if (asker, path) not in self._shared:
-                listing = self.listing(asker, path)
-                self._shared[asker, path] = entries.pack_folder(listing)
-            return self._shared[asker, path]
+                self._shared = {}
+                self._shared_until = time.monotonic() + SHARED_S
+            if (requester, path) not in self._shared:
+                listing = self.listing(requester, path)
+                self._shared[requester, path] = entries.pack_folder(listing)
+            return self._shared[requester, path]
 
-    def listing(self, asker: Requester, path: str) -> Folder:
+    def listing(self, requester: Requester, path: str) -> Folder:
         """Return a directory's entries, as far as possible those of the add."""
-        then = self._names_at_add(asker, path)
+        then = self._names_at_add(requester, path)
         is_gone = then is not None and (
-            not os.path.isdir(path) or self._inodes.is_replaced(path, asker.since_ns)
+            not os.path.isdir(path)
+            or self._inodes.is_replaced(path, requester.since_ns)
         )
-        real = "" if is_gone else self._open_folder(asker, path)
+        real = "" if is_gone else self._open_folder(requester, path)
         if (
             is_gone
-            and not asker.is_at_home
+            and not requester.is_at_home
             and is_wide(self._scope.directory, self._scope.home)
         ):
             raise Denied(CHANGED, path)  # Its names may have been private.
         mounts = RemoteMounts(self._scope.directory).points
-        limits = self._index.examined_max, asker.since_ns if then is None else 0
+        limits = self._index.examined_max, requester.since_ns if then is None else 0
         try:
             folder = indexing.list_folder(real, mounts, *limits) if real else {}
         except OSError as error:
@@ -164,24 +166,22 @@ class FileSource:
         self._note_links(real, folder.items())
         if then is not None and (real or is_gone):
             folder = dict(
-                self._entry_then(asker, path, name, folder) for name in sorted(then)
+                self._entry_then(requester, path, name, folder) for name in sorted(then)
             )
-        return self._all_as_added(asker, real or path, folder)
+        return self._all_as_added(requester, real or path, folder)
 
-    def lookups_in(self, asker: Requester, path: str) -> int:
+    def lookups_in(self, requester: Requester, path: str) -> int:
         """Return how many names to look up in a directory before listing it.
 
         A job's trace needs the listing, to tell which names are absent.
         """
         with suppress(Denied, OSError):
-            if asker.is_at_home or not asker.job:
-                real, then = (
-                    self._open_folder(asker, path),
-                    self._names_at_add(asker, path),
-                )
+            if requester.is_at_home or not requester.job:
+                real = self._open_folder(requester, path)
+                then = self._names_at_add(requester, path)
                 count = (
                     0
-                    if asker.job or self._scope.caseless
+                    if requester.job or self._scope.caseless
                     else len(then or ()) // NAMES_PER_LOOKUP
                 )
                 if count < LOOKUPS_MIN and indexing.has_more(
@@ -193,26 +193,26 @@ class FileSource:
                     return min(count, entries.LOOKUPS_MAX)
         return 0
 
-    def look_up(self, asker: Requester, path: str, name: str) -> Folder:
+    def look_up(self, requester: Requester, path: str, name: str) -> Folder:
         """Return the part of a listing that has a name."""
-        then = self._names_at_add(asker, path)
+        then = self._names_at_add(requester, path)
         if then is not None:
             listed = [each for each in (name, name + "/") if each in then]
-            return self.examine(asker, path, listed)
-        real = self._open_for(asker, path, [name])
-        return self._all_as_added(asker, real, self._rows_now(real, [name]))
+            return self.examine(requester, path, listed)
+        real = self._open_for(requester, path, [name])
+        return self._all_as_added(requester, real, self._rows_now(real, [name]))
 
-    def examine(self, asker: Requester, path: str, listed: Sequence[str]) -> Folder:
+    def examine(self, requester: Requester, path: str, listed: Sequence[str]) -> Folder:
         """Return some entries of a listing. The name of a folder ends with a slash."""
         names = [each.rstrip("/") for each in listed]
-        real = self._open_for(asker, path, names)
+        real = self._open_for(requester, path, names)
         inside = os.path.relpath(path, self._scope.directory)
         indexed = self._index.folders.get("" if inside == "." else inside, {})
-        if entries.SOME_LINK in map(indexed.get, names) and not asker.is_at_home:
+        if entries.SOME_LINK in map(indexed.get, names) and not requester.is_at_home:
             raise Denied(entries.UNFOLLOWED, path)  # The scope lacks its target.
         now = self._rows_now(real, names)
-        rows = (self._entry_then(asker, path, each, now) for each in listed if real)
-        return self._all_as_added(asker, real, dict(rows))
+        rows = (self._entry_then(requester, path, each, now) for each in listed if real)
+        return self._all_as_added(requester, real, dict(rows))
 
     def _rows_now(self, real: str, names: Sequence[str]) -> Folder:
         shown = (n for n in map(entries.parse_name, names) if real and not is_ours(n))
@@ -221,31 +221,31 @@ class FileSource:
         self._note_links(real, folder.items())
         return folder
 
-    def _all_as_added(self, asker: Requester, real: str, folder: Folder) -> Folder:
+    def _all_as_added(self, requester: Requester, real: str, folder: Folder) -> Folder:
         """Amend some entries in place, and return them."""
         rules = bool(self._rules)
-        since_ns = asker.since_ns
+        since_ns = requester.since_ns
         for name in [n for n, r in folder.items() if rules or since_ns < r.changed_ns]:
-            row = self._as_added(asker, real, name, folder[name])
+            row = self._as_added(requester, real, name, folder[name])
             if row is None:
                 del folder[name]
             else:
                 folder[name] = row
         return folder
 
-    def _names_at_add(self, asker: Requester, path: str) -> Collection[str] | None:
+    def _names_at_add(self, requester: Requester, path: str) -> Collection[str] | None:
         top = self._scope.directory
-        if not (asker.since_ns and places.is_within(path, top)):
+        if not (requester.since_ns and places.is_within(path, top)):
             return None
         if self._names is not None:
             return self._names.get(path[len(top) + 1 :])
         now = indexing.row_at(path)  # The names have been evicted.
-        if now is None or now.changed_ns > asker.since_ns:
+        if now is None or now.changed_ns > requester.since_ns:
             raise Denied(CHANGED, path)
         return None
 
     def _entry_then(
-        self, asker: Requester, path: str, listed: str, now: Folder
+        self, requester: Requester, path: str, listed: str, now: Folder
     ) -> tuple[str, FileRow]:
         """Return the entry for one of the names that a folder had at the add."""
         name = listed.rstrip("/")
@@ -255,16 +255,16 @@ class FileSource:
         full = places.child_of(path, name)
         if was_folder:  # Programs take equal inode numbers for a loop.
             return name, FOLDER._replace(inode=zlib.crc32(os.fsencode(full)))
-        return name, self._kept_version(asker, full) or GONE
+        return name, self._kept_version(requester, full) or GONE
 
     def _note_links(self, top: str, rows: Iterable[tuple[str, FileRow]]) -> None:
         """A full view follows links itself, and asks only for their targets."""
         links = (places.child_of(top, path) for path, row in rows if row.target)
         self._exposure.credentials.note_links(links)
 
-    def _open_folder(self, asker: Requester, path: str) -> str:
+    def _open_folder(self, requester: Requester, path: str) -> str:
         """Return where a directory is, or '' if it is to seem empty."""
-        if self._inodes.is_replaced(path, asker.since_ns):
+        if self._inodes.is_replaced(path, requester.since_ns):
             raise Denied(CHANGED, path)
         real = real_path(path)
         try:
@@ -273,7 +273,9 @@ class FileSource:
                 raise Denied(WITHHELD, path)  # Its names can only be guessed.
             if not os.access(real, os.X_OK):
                 raise Denied(FORBIDDEN, path)
-            is_served = asker.is_at_home or self._exposure.may_read(path, real, status)
+            is_served = requester.is_at_home or self._exposure.may_read(
+                path, real, status
+            )
         except OSError as error:
             raise _denial(error, path) from None
         if self._exposure.is_own(real):
@@ -282,15 +284,15 @@ class FileSource:
             raise Denied(WITHHELD, path)
         return real if is_served else ""
 
-    def _open_for(self, asker: Requester, path: str, names: Iterable[str]) -> str:
+    def _open_for(self, requester: Requester, path: str, names: Iterable[str]) -> str:
         """Like `_open_folder`, to look up some names. That needs no right to list."""
         try:
-            return self._open_folder(asker, path)
+            return self._open_folder(requester, path)
         except Denied as denial:
             if denial.why != WITHHELD:
                 raise
         real = real_path(path)
-        for name in () if asker.is_at_home else map(entries.parse_name, names):
+        for name in () if requester.is_at_home else map(entries.parse_name, names):
             given = places.child_of(path, name)
             with suppress(OSError):
                 if self._exposure.may_look_up(given, places.child_of(real, name)):
@@ -299,7 +301,7 @@ class FileSource:
         return real
 
     def _as_added(
-        self, asker: Requester, folder: str, name: str, row: FileRow
+        self, requester: Requester, folder: str, name: str, row: FileRow
     ) -> FileRow | None:
         path = places.child_of(folder, name)
         top = self._scope.directory
@@ -309,26 +311,28 @@ class FileSource:
             relative = os.path.relpath(path, top)
             if not is_named and self._rules.matches(relative, row.is_directory):
                 return None
-        if row.is_directory or not 0 < asker.since_ns < row.changed_ns:
+        if row.is_directory or not 0 < requester.since_ns < row.changed_ns:
             return row
-        if self._site.delivered_at(path) <= asker.since_ns:
+        if self._site.delivered_at(path) <= requester.since_ns:
             # Nobody asks to read a link or an empty file, so they are judged here.
             is_unread = row.target or not row.size
-            if is_unread and self._names_at_add(asker, folder) is not None:
-                return GONE if self._has_changed(asker, path, row) else row
+            if is_unread and self._names_at_add(requester, folder) is not None:
+                return GONE if self._has_changed(requester, path, row) else row
             return row
-        was_there = self._names_at_add(asker, folder) is not None
-        return self._kept_version(asker, path) or (row if was_there else None)
+        was_there = self._names_at_add(requester, folder) is not None
+        return self._kept_version(requester, path) or (row if was_there else None)
 
-    def _kept_version(self, asker: Requester, path: str) -> FileRow | None:
+    def _kept_version(self, requester: Requester, path: str) -> FileRow | None:
         kept = self._site.kept.versions(path)
-        earlier = (each for each in kept if each.changed_ns <= asker.since_ns)
+        earlier = (each for each in kept if each.changed_ns <= requester.since_ns)
         return max(earlier, key=lambda each: each.changed_ns, default=None)
 
-    def may_look_up(self, asker: Requester, path: str, names: Iterable[str]) -> bool:
+    def may_look_up(
+        self, requester: Requester, path: str, names: Iterable[str]
+    ) -> bool:
         """Return whether to tell which of some names a directory has."""
         try:
-            return bool(self._open_for(asker, path, names))
+            return bool(self._open_for(requester, path, names))
         except Denied:
             return False
 
@@ -336,7 +340,7 @@ class FileSource:
 
     def read(
         self,
-        asker: Requester,
+        requester: Requester,
         path: str,
         row: FileRow,
         wanted: Mapping[int, str],
@@ -344,10 +348,10 @@ class FileSource:
     ) -> dict[int, bytes]:
         """Return chunks by number, except those that another worker can supply.
 
-        `wanted` has the hashes of the asker's own copy; an equal chunk is empty.
+        `wanted` has the hashes of the requester's own copy; an equal chunk is empty.
         `claim` is given the numbers of all others, and returns those to send.
         """
-        with self._opened(asker, path, row) as fd:
+        with self._opened(requester, path, row) as fd:
 
             def chunk(number: int) -> bytes:
                 return os.pread(fd, CHUNK_BYTES, number * CHUNK_BYTES)
@@ -359,14 +363,14 @@ class FileSource:
             }
             for number in claim([n for n in wanted if n not in chunks]):
                 chunks[number] = _compressed(chunk(number))
-        self.note_read(asker, {path: row})
+        self.note_read(requester, {path: row})
         return chunks
 
     def checksum(
-        self, asker: Requester, path: str, row: FileRow, spans: Sequence[Span]
+        self, requester: Requester, path: str, row: FileRow, spans: Sequence[Span]
     ) -> int:
         """Return the checksum of parts of one version of a file."""
-        with self._opened(asker, path, row) as fd:
+        with self._opened(requester, path, row) as fd:
             return checksum_of(fd, spans)
 
     def check_input(self, digest: str, path: str) -> None:
@@ -412,10 +416,10 @@ class FileSource:
                 return indexing.describe(path, status)
         return None
 
-    def is_withheld(self, asker: Requester, path: str, row: FileRow) -> bool:
+    def is_withheld(self, requester: Requester, path: str, row: FileRow) -> bool:
         """Return whether other nodes may not have a file. Raises Denied."""
         try:
-            self._locate(asker._replace(is_at_home=False), path, row)
+            self._locate(requester._replace(is_at_home=False), path, row)
         except Denied as denial:
             if denial.why != WITHHELD:
                 raise
@@ -423,7 +427,7 @@ class FileSource:
         return False
 
     def take(
-        self, asker: Requester, needed: Sequence[str], optional: Sequence[str]
+        self, requester: Requester, needed: Sequence[str], optional: Sequence[str]
     ) -> TakenFiles:
         """Store files of the directory as they were at the add, unless withheld."""
         top = self._scope.directory
@@ -438,10 +442,12 @@ class FileSource:
             later = self.successor(full, row)
             row = later if later.has_contents_of(row) else row
             try:
-                if not self.is_withheld(asker, full, row):
-                    sources[path], rows[full] = self._locate(asker, full, row), row
-                elif asker.is_at_home:
-                    withheld[path], rows[full] = self._locate(asker, full, row), row
+                if not self.is_withheld(requester, full, row):
+                    sources[path] = self._locate(requester, full, row)
+                    rows[full] = row
+                elif requester.is_at_home:
+                    withheld[path] = self._locate(requester, full, row)
+                    rows[full] = row
                 else:
                     withheld[path] = ""
             except Denied:
@@ -456,13 +462,13 @@ class FileSource:
             raise Denied(CHANGED, places.child_of(top, str(error.filename))) from None
         for path in sources.keys() - snapshot.skipped.keys():  # It may have changed.
             full = places.child_of(top, path)
-            if self._locate(asker, full, rows[full]) != sources[path]:
+            if self._locate(requester, full, rows[full]) != sources[path]:
                 raise BlockingIOError(f"{path} has just been replaced")
-        self.note_read(asker, rows)
+        self.note_read(requester, rows)
         return TakenFiles(inputs.files, withheld)
 
-    def _locate(self, asker: Requester, path: str, row: FileRow) -> str:
-        """Return where a version of a file is, if the asker may have it."""
+    def _locate(self, requester: Requester, path: str, row: FileRow) -> str:
+        """Return where a version of a file is, if the requester may have it."""
         real = real_path(path)
         try:
             status = os.lstat(real)
@@ -481,26 +487,26 @@ class FileSource:
             status = os.stat_result((old.mode, old.inode, -1, *[0] * 7))
         if not os.access(source, os.R_OK):
             raise Denied(FORBIDDEN, path)
-        if not asker.is_at_home and has_capabilities(source, row.mode):
+        if not requester.is_at_home and has_capabilities(source, row.mode):
             raise Denied(SET_ID, path)
-        if not (asker.is_at_home or self._exposure.may_read(path, real, status)):
+        if not (requester.is_at_home or self._exposure.may_read(path, real, status)):
             raise Denied(WITHHELD, path)
-        if self._has_changed(asker, path, row) and self._scope.is_data(real):
+        if self._has_changed(requester, path, row) and self._scope.is_data(real):
             raise Denied(CHANGED, path)
         return source
 
-    def _has_changed(self, asker: Requester, path: str, row: FileRow) -> bool:
-        since_ns = asker.since_ns
+    def _has_changed(self, requester: Requester, path: str, row: FileRow) -> bool:
+        since_ns = requester.since_ns
         is_recent = 0 < since_ns < row.changed_ns < time.time_ns() + FUTURE_NS
         return is_recent and not self._inodes.has_old_contents(path, row, since_ns)
 
     @contextmanager
-    def _opened(self, asker: Requester, path: str, row: FileRow) -> Iterator[int]:
-        if asker.input and asker.input in self._site.contents.held:
-            with open(self._site.contents.path(asker.input), "rb", 0) as file:
+    def _opened(self, requester: Requester, path: str, row: FileRow) -> Iterator[int]:
+        if requester.input and requester.input in self._site.contents.held:
+            with open(self._site.contents.path(requester.input), "rb", 0) as file:
                 yield file.fileno()
             return
-        source = self._locate(asker, path, row)
+        source = self._locate(requester, path, row)
         try:
             fd = os.open(source, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
         except OSError as error:
@@ -508,7 +514,8 @@ class FileSource:
         try:
             yield fd
             # The file that was judged must be the one that was read, and still whole.
-            status, again = os.fstat(fd), self._locate(asker, path, row)
+            status = os.fstat(fd)
+            again = self._locate(requester, path, row)
             if not os.path.samestat(status, os.lstat(again)):
                 raise BlockingIOError(f"{path} has just been replaced")
             if status.st_size != row.size:
@@ -516,16 +523,16 @@ class FileSource:
         finally:
             os.close(fd)
 
-    def note_read(self, asker: Requester, files: Mapping[str, FileRow]) -> None:
+    def note_read(self, requester: Requester, files: Mapping[str, FileRow]) -> None:
         """Note which versions a job has used, for --resume."""
-        versions = {p: (asker.job, p, row.changed_ns) for p, row in files.items()}
+        versions = {p: (requester.job, p, row.changed_ns) for p, row in files.items()}
         new = [path for path in files if versions[path] not in self._noted]
         self._noted.update(versions.values())
         own = (
             p for p in new if not (self._scope.is_system(p) or self._scope.is_cache(p))
         )
         with suppress(OSError):  # The disk is full.
-            self._site.notes.note(asker.job, ((path, files[path]) for path in own))
+            self._site.notes.note(requester.job, ((path, files[path]) for path in own))
 
 
 def _relayed(index: DirectoryIndex, site: SourceSite) -> list[str]:

@@ -61,7 +61,7 @@ MODULE_VARIABLES = (
 
 
 class Claims(NamedTuple):
-    """What the choice of a call's files has found."""
+    """The paths that a call names or sends, from which its index is made."""
 
     outside: Collection[str]  # paths and patterns outside the directory, as named
     sent: Collection[str]  # all paths of the prefetch
@@ -74,9 +74,7 @@ class Claims(NamedTuple):
     words: Collection[str] | None = None
     entries_max: int = ENTRIES_MAX
     keeps_names: bool = False  # see added_names.py
-    spelled: Collection[
-        str
-    ] = ()  # absolute paths and patterns that only its code names
+    spelled: Collection[str] = ()  # absolute paths and patterns that only code names
 
 
 @lru_cache(maxsize=1)
@@ -105,16 +103,19 @@ def describe(path: str, status: os.stat_result) -> FileRow | None:
     is_mine = os.geteuid() in (status.st_uid, 0)
     if not is_mine and mode >> 3 & ~mode & 0o7:  # Its group may do more than others.
         is_mine = status.st_gid in (os.getegid(), *os.getgroups())
-        if not (
-            is_mine or mode & stat.S_IROTH
-        ):  # With an ACL, those bits are its mask.
+        # With an ACL, the bits of the group are its mask.
+        if not (is_mine or mode & stat.S_IROTH):
             is_mine = os.access(path, os.R_OK)
-    times = status.st_mtime_ns, status.st_ctime_ns
-    if not 0 <= times[0] | times[1] <= SIGNED_MAX:
-        times = _clamped(times[0]), _clamped(times[1])
+    time_ns = status.st_mtime_ns
+    changed_ns = status.st_ctime_ns
+    if not 0 <= time_ns | changed_ns <= SIGNED_MAX:
+        time_ns = _clamped(time_ns)
+        changed_ns = _clamped(changed_ns)
     size = status.st_size
     inode = status.st_ino
-    return FileRow(mode, size, *times, inode, is_mine, target, status.st_dev)
+    return FileRow(
+        mode, size, time_ns, changed_ns, inode, is_mine, target, status.st_dev
+    )
 
 
 def is_version(status: os.stat_result, row: FileRow) -> bool:
@@ -268,7 +269,8 @@ def _spelled(
     spelled = {}
     for path in (*islice(in_code, NAMED_MAX), *scratch):
         if not places.is_within(path, top):
-            row, spelled[path] = row_at(path), ""
+            row = row_at(path)
+            spelled[path] = ""
             if row is not None and row.is_file and row.size:
                 spelled[path] = place_of(path, sources)
             elif row is not None and row.is_directory and not places.is_nodes(path):
@@ -284,7 +286,8 @@ def _caseless(folders: list[str]) -> list[str]:
             names = (each.name for each in islice(listing, PROBED_MAX))
             name = next((n for n in names if n != n.swapcase()), "")
             if name and os.path.lexists(f"{folder}/{name.swapcase()}"):
-                caseless += [folder] * (name.swapcase() not in os.listdir(folder))
+                if name.swapcase() not in os.listdir(folder):
+                    caseless.append(folder)
     return caseless
 
 
@@ -362,7 +365,7 @@ def _statuses_in(path: str, most: int) -> dict[str, tuple[int, ...]] | None:
 
 
 class _Walk:
-    """Lists folders, nearest the top first."""
+    """Lists the folders of the caller's directory, breadth first."""
 
     def __init__(self, tree: Tree, claims: Claims, state: str) -> None:
         self.folders: dict[str, Folder] = {}
@@ -374,12 +377,11 @@ class _Walk:
         self._rules = ignore_rules(tree)
 
     def run(self, only_top: bool) -> bool:
-        """Return whether all folders were listed."""
+        """List folders up to the limit of entries; return whether all were listed."""
         pending = deque([""])
         room = self._claims.entries_max
-        if (
-            ".git" in self._claims.sent
-        ):  # Only what is listed can be lent; see lending.py.
+        # Only what is listed can be lent; see lending.py.
+        if ".git" in self._claims.sent:
             room = max(room, len(self._claims.sent) + len(self._claims.withheld))
         while pending:
             path = pending.popleft()
@@ -389,7 +391,8 @@ class _Walk:
                 continue
             if folder is None:
                 return False
-            self.folders[path], room = folder, room - len(folder)
+            self.folders[path] = folder
+            room -= len(folder)
             if only_top:
                 return False
             pending += [
@@ -443,6 +446,7 @@ class _Walk:
         return path in self._claims.sent or path in self._claims.withheld
 
     def _is_folded(self, path: str) -> bool:
+        """Return whether a path is a companion of a SQLite database that is sent."""
         database = sqlite_files.database_of(path)
         return database in self._claims.sent and sqlite_files.is_database(
             self._tree.full(database)
@@ -456,11 +460,11 @@ class _Walk:
         is_named = places.is_within_any(directory, self._claims.unignored)
         is_named = is_named or "." in self._claims.unignored
         real = self._tree.real_directory(directory)
-        prefix = directory and directory + "/"
+        prefix = directory + "/" if directory else ""
         has_exceptions = bool(self._rules or self._claims.unlisted)
         for name, row in list_folder(real, self._tree.remote.points).items():
             if not (has_exceptions or row.target or row is SOME_MOUNT):
-                if not name.endswith(sqlite_files.COMPANIONS):  # This is the usual.
+                if not name.endswith(sqlite_files.COMPANIONS):  # the common case
                     yield name, row
                     continue
             path = prefix + name

@@ -50,7 +50,7 @@ def _name_of(text: object) -> str:
 
 
 class KeptVersions:
-    """The earlier versions in one state directory."""
+    """The earlier versions of files that one state directory keeps."""
 
     def __init__(self, state: str) -> None:
         self._folder = f"{state}/views/kept"

@@ -50,7 +50,8 @@ def _programs_in(folder: str, version: int) -> dict[str, FileRow]:
     for each in list(os.scandir(folder)):
         with suppress(OSError):
             status = each.stat()
-            mode, is_mine = status.st_mode, status.st_uid == os.geteuid()
+            mode = status.st_mode
+            is_mine = status.st_uid == os.geteuid()
             gains = is_set_id(mode & ~stat.S_ISUID if is_mine else mode)
             if each.is_file() and (gains or has_capabilities(each.path, mode)):
                 about = status.st_size, status.st_mtime_ns, 0, status.st_ino

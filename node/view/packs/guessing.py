@@ -35,7 +35,10 @@ def complete(
     guess = _Guess(known, environ)
     # Each source uses other parts of a compiler, and its assembler ends between looks.
     compilers = list(filter(_COMPILER.search, known.files))
-    for name in ("bash", *programs, *["as"] * bool(compilers)):
+    names = ["bash", *programs]
+    if compilers:
+        names.append("as")
+    for name in names:
         guess.add_binary(probing.find_program(name, environ), CENTRAL_BYTES)
     guess.add_libraries()
     for path in (
@@ -49,6 +52,8 @@ def complete(
 
 
 class _Guess:
+    """Gathers the files and pages that some programs will probably use."""
+
     def __init__(self, known: Footprint, environ: Mapping[str, str]) -> None:
         self.footprint = Footprint()
         self.footprint.update(known)

@@ -209,7 +209,8 @@ def _affordable(
     sized = ((count(mask), path, mask) for path, (_, mask) in footprint.files.items())
     for pages, path, mask in sorted(sized):
         if pages <= room and judge(path):
-            masks[path], room = mask, room - pages
+            masks[path] = mask
+            room -= pages
     return masks
 
 

@@ -52,7 +52,7 @@ class HomeRun(NamedTuple):
 
 
 class PackService:
-    """One node's packs."""
+    """Makes and serves the packs for the jobs that this node has added."""
 
     def __init__(self, loop: Loop, library: PackLibrary, queries: JobQueries) -> None:
         self._loop = loop

@@ -10,7 +10,7 @@ from records.submitter import ENVIRONMENT, VARIABLES_NAME, split_requirement
 
 
 class Usage(NamedTuple):
-    """The key, and what a first guess needs."""
+    """The key of a job's remembered pages, and what a first guess needs."""
 
     key: str
     programs: Sequence[str]  # names and paths

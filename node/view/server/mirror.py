@@ -68,11 +68,11 @@ OnAnswer = Callable[[Head, bytes], None]
 
 
 class Unanswered(Exception):
-    """The caller has been asked."""
+    """The caller has been asked for something, and its answer has not arrived."""
 
 
 class MirrorSource:
-    """Where the mirrors of one job get what they lack."""
+    """The sources from which the mirrors of one job get names and bytes."""
 
     def __init__(
         self, ask: Callable[[Head, OnAnswer], None], scope: Scope, is_local: bool
@@ -88,19 +88,22 @@ class MirrorSource:
 
 
 class Mirror:
-    """A tree. `points` are directories that must exist, because they are mounted on."""
+    """The known names and bytes of one tree on the caller's machine.
+
+    `points` are directories that must exist, because they are mounted on.
+    """
 
     def __init__(
         self,
-        supply: MirrorSource,
+        source: MirrorSource,
         cache: ChunkCache,
         points: Collection[str],
         folders: Mapping[str, Folder],
     ) -> None:
-        self.supply = supply
+        self.source = source
         self.folders = dict(folders)
         self.seen: dict[str, FileRow | None] = {}  # what the kernel has looked up
-        self.listed: dict[str, list[tuple[str, FileRow]]] = {}  # ... and listed
+        self.listed: dict[str, list[tuple[str, FileRow]]] = {}  # what it has listed
         self.read_files: dict[str, FileRow] = {}
         self.own_files: dict[str, bytes] = {}  # the node's, in place of the caller's
         self.lent: dict[str, tuple[str, int]] = {}  # where the store has some files
@@ -114,10 +117,11 @@ class Mirror:
         self._inherited: set[str] = set()
         self._invented: set[str] = set()  # the points that the caller does not have
         self._asked: set[str] = set()  # paths of directories, and names of chunks
-        self._denied: dict[str, Denied] = {}  # ... until `forget_denials`
+        self._denied: dict[str, Denied] = {}  # likewise, until `forget_denials`
         self._held: OrderedDict[str, bytes] = OrderedDict()  # stored forms, by name
-        self._staying: set[str] = set()  # withheld chunks, which only memory may hold
-        self._runs: dict[str, tuple[int, int]] = {}  # a file's last chunks in a row
+        self._memory_only: set[str] = set()  # the names of withheld chunks
+        # By file: the first and last of the latest chunks that were read in order.
+        self._sequential: dict[str, tuple[int, int]] = {}
         self._reported: set[str] = set()  # files that the caller knows to be in use
         self._unreported: dict[str, FileRow] = {}
         self.touched: dict[str, int] = {}  # the masks of the pages that were read
@@ -132,7 +136,7 @@ class Mirror:
         self._successors: dict[str, FileRow] = {}  # read in place of the listed version
 
     def forget_denials(self) -> None:
-        """Ask again next time: all that waited for the latest answer has seen it."""
+        """Forget the denials, once all requests that waited have seen them."""
         self._denied.clear()
 
     # --- names ------------------------------------------------------------------------
@@ -164,7 +168,7 @@ class Mirror:
         return row
 
     def _pin(self, path: str, row: FileRow) -> None:
-        scope = self.supply.scope
+        scope = self.source.scope
         cost = row.size + FILE_BYTES
         if scope.is_system(path) and not (scope.is_data(path) or places.is_nodes(path)):
             if row.mode & stat.S_IROTH and 2 * cost <= self._pinning_room:
@@ -177,7 +181,7 @@ class Mirror:
         try:
             return self._entry(parent, name)
         except Denied as denial:
-            trace = self.supply.trace
+            trace = self.source.trace
             if denial.why != AWAY or trace is None or not trace.knows(path):
                 raise Denied(denial.why, path) from None
             return trace.row(path)
@@ -201,7 +205,7 @@ class Mirror:
             self._inherited.remove(parent)
         folder = self._folder(parent)
         if name not in folder and places.is_within_any(
-            parent, self.supply.scope.caseless
+            parent, self.source.scope.caseless
         ):
             # Not for a folder: `mv Trip trip` would move it into itself.
             files = (n for n, row in folder.items() if not row.is_directory)
@@ -217,9 +221,10 @@ class Mirror:
         batch = 0 if is_mount else self._examining.get(parent, 0)
         self._examining[parent] = min(batch + EXAMINED_STEP, EXAMINED_MAX)
         names = [name, *islice((n for n, r in folder.items() if r is row), batch)]
+        suffix = "/" if row.is_directory else ""
         self._ask_about(
             path,
-            {"ask": "examine", "names": [n + "/" * row.is_directory for n in names]},
+            {"ask": "examine", "names": [name + suffix for name in names]},
             lambda found: folder.update((n, found.get(n, entries.GONE)) for n in names),
         )
 
@@ -237,7 +242,7 @@ class Mirror:
                 then(entries.parse_folder(entries.unpack(body)))
 
         self._asked.add(key)
-        self.supply.ask({**request, "path": os.path.dirname(path)}, on_answer)
+        self.source.ask({**request, "path": os.path.dirname(path)}, on_answer)
         raise Unanswered
 
     def names(self, path: str) -> Sequence[tuple[str, FileRow]]:
@@ -256,7 +261,7 @@ class Mirror:
             return self.folders.get(path, {})
         if path in self._denied:
             denial = self._denied[path]
-            trace = self.supply.trace
+            trace = self.source.trace
             folder = trace.listing(path) if trace and denial.why == AWAY else None
             if folder is None and self._may_stand_in(denial):
                 folder = local_programs.listing(path, self.seen.get(path))
@@ -265,16 +270,16 @@ class Mirror:
             return self.folders.setdefault(path, folder)
         if path not in self._asked:
             is_package = path.count("/") >= PACKAGE_DEPTH and self._is_installed(path)
-            self._list(path, int(is_package))
+            self._list(path, levels=1 if is_package else 0)
             if is_package:
                 self._list_below(os.path.dirname(path), 1)
         raise Unanswered
 
     def _may_stand_in(self, denial: Denied) -> bool:
-        return denial.why == AWAY and self.supply.scope.is_program(denial.path)
+        return denial.why == AWAY and self.source.scope.is_program(denial.path)
 
     def _is_installed(self, path: str) -> bool:
-        return not self.supply.is_local and is_installed(path, self.supply.scope)
+        return not self.source.is_local and is_installed(path, self.source.scope)
 
     def expect(self, folders: Iterable[str]) -> None:
         """Ask for the listings of some folders, all at once."""
@@ -291,7 +296,7 @@ class Mirror:
                 "is_small": self._is_installed(path),
                 "unless_huge": path not in self._lookups_left,
             }
-            self.supply.ask(request, partial(self._on_list, path, levels))
+            self.source.ask(request, partial(self._on_list, path, levels))
 
     def _list_below(self, path: str, levels: int) -> None:
         parent, name = os.path.split(path)
@@ -318,7 +323,7 @@ class Mirror:
             self._lookups_left[path] = entries.whole(head["lookups"])
             return
         try:
-            listing = entries.unpack(body, is_own=self.supply.is_local)
+            listing = entries.unpack(body, is_own=self.source.is_local)
             self.folders[path] = entries.parse_folder(listing)
         except OverLimit:
             self._denied[path] = Denied(TOO_LARGE, path)
@@ -327,13 +332,13 @@ class Mirror:
 
     # --- passing it on to a later job -------------------------------------------------
 
-    def hand_over(self, supply: MirrorSource) -> Head:
+    def hand_over(self, source: MirrorSource) -> Head:
         """Change to another job; return the request of confirming.py."""
-        known_ns = self.supply.since_ns
-        self.supply = supply
+        known_ns = self.source.since_ns
+        self.source = source
         folders = {*self.folders, *map(_parent, self.seen)}
-        system = set(filter(supply.scope.is_system, folders))
-        kept = () if supply.has_label else system  # A trace must have current rows.
+        system = set(filter(source.scope.is_system, folders))
+        kept = () if source.has_label else system  # A trace must have current rows.
         self.folders = {p: rows for p, rows in self.folders.items() if p in kept}
         self._inherited = set(self.folders)
         stamps: dict[str, dict[str, str]] = {folder: {} for folder in folders}
@@ -346,8 +351,8 @@ class Mirror:
             for path, rows in self.listed.items()
             if path not in self._invented
         }
-        files = self.read_files.items() if supply.has_label else ()
-        read = {path: row for path, row in files if not supply.scope.is_system(path)}
+        files = self.read_files.items() if source.has_label else ()
+        read = {path: row for path, row in files if not source.scope.is_system(path)}
         self._successors = {p: r for p, r in self._successors.items() if p in self.seen}
         self._reported.clear()
         request = {"stamps": stamps, "listed": listed, "known": known_ns, "read": read}
@@ -366,22 +371,26 @@ class Mirror:
             self.folders.pop(folder, None)
         moved = set(points).symmetric_difference(self.points)
         tops.update(path for path in moved if not self.seen.get(path))
-        self.points, is_gone = points, partial(is_at_or_below, tops=tops)
+        self.points = points
+        is_gone = partial(is_at_or_below, tops=tops)
         self._invented = {p for p in self._invented if not is_gone(p)}
-        names = self.seen, self.listed, self.folders, self._successors
-        for table in (
-            *names,
+        tables = (
+            self.seen,
+            self.listed,
+            self.folders,
+            self._successors,
             self.read_files,
             self.touched,
             self._pinned,
             self._served,
-        ):
+        )
+        for table in tables:
             for path in list(filter(is_gone, table)) if tops else ():
                 del table[path]
         self._inherited.intersection_update(self.folders)
         self._used_files.intersection_update(self.touched)
         self._opened.clear()
-        self._held.clear()  # It has the verdicts for the earlier job.
+        self._held.clear()  # It has what the caller allowed the earlier job.
         return tops
 
     # --- bytes ------------------------------------------------------------------------
@@ -401,15 +410,15 @@ class Mirror:
                 if len(data) == end - offset:
                     return data
         row = self._successors.get(path, row)
-        if self._needs_verdict(path, row):
+        if self._needs_approval(path, row):
             self._ask_first(path, row)
         data = (
-            self._read_directly(path, row, offset, end) if self.supply.is_local else b""
+            self._read_directly(path, row, offset, end) if self.source.is_local else b""
         )
         if not data:
             data = self._read_pages(path, row, offset, end)
         self._note_read(path, row)
-        if self.supply.scope.is_data(path):
+        if self.source.scope.is_data(path):
             self._served[path].add(offset, data)
         return data
 
@@ -440,7 +449,7 @@ class Mirror:
     def _from_packs(
         self, name: str, path: str, row: FileRow, number: int
     ) -> dict[int, bytes]:
-        pages = self.supply.packs.pages(name, path)
+        pages = self.source.packs.pages(name, path)
         left = row.size - number * CHUNK_BYTES
         sizes = ((len(data), left - n * PAGE_BYTES) for n, data in pages.items())
         return pages if all(n == min(most, PAGE_BYTES) for n, most in sizes) else {}
@@ -466,7 +475,7 @@ class Mirror:
     ) -> dict[int, bytes]:
         """Expand pages of a chunk, among them a certain one."""
         name = f"{entries.version_key(path, row)}.{number}"
-        packs = self.supply.packs
+        packs = self.source.packs
         is_packed = packs.mask_of(name) >> page & 1
         pages = self._from_packs(name, path, row, number) if is_packed else {}
         if page not in pages:
@@ -481,33 +490,38 @@ class Mirror:
         for path in filter(self._is_installed, self._used_files):
             footprint.add(path, self.read_files[path].size, self.touched[path])
         footprint.folders.update(filter(self._is_installed, self._used_folders))
-        self._used_files, self._used_folders = set(), set()
+        self._used_files = set()
+        self._used_folders = set()
 
     def report_reads(self) -> None:
         """Tell the caller which files were read from the cache, for --resume."""
         self._opened.clear()
         rows = list(self._unreported.items())
         self._unreported = {}
-        if not self.supply.has_label:
+        if not self.source.has_label:
             return
         for start in range(0, len(rows), REPORTED_MAX):
             read = dict(rows[start : start + REPORTED_MAX])
             self._reported.update(read)
             request = {"ask": "note", "read": read}
-            self.supply.ask(request, lambda head, body: None)
+            self.source.ask(request, lambda head, body: None)
 
-    def _needs_verdict(self, path: str, row: FileRow) -> bool:
-        """A cache or the disk may have a version that is newer than the add."""
-        supply = self.supply
-        if path in self.inputs or (supply.is_local and supply.has_label):
+    def _needs_approval(self, path: str, row: FileRow) -> bool:
+        """Return whether the caller must approve a file before it is read.
+
+        A cache or the disk may have a version that is newer than the add.
+        """
+        source = self.source
+        if path in self.inputs or (source.is_local and source.has_label):
             return True
-        return 0 < supply.since_ns < row.changed_ns and supply.scope.is_data(path)
+        return 0 < source.since_ns < row.changed_ns and source.scope.is_data(path)
 
     def _ask_first(self, path: str, row: FileRow) -> None:
+        """Raise Unanswered or Denied, unless the caller has approved a file."""
         if path not in self.read_files:  # The caller decides, and takes a note.
             name = entries.version_key(path, row)
             if name in self._denied:
-                trace = self.supply.trace  # What that has was judged for this job.
+                trace = self.source.trace  # Its files were checked for this job.
                 if self._denied[name].why == AWAY and trace and trace.has(name + ".0"):
                     return
                 raise self._denied[name]
@@ -528,9 +542,9 @@ class Mirror:
     def _chunk(self, path: str, row: FileRow, number: int) -> bytes:
         name = f"{entries.version_key(path, row)}.{number}"
         size = min(CHUNK_BYTES, row.size - number * CHUNK_BYTES)
-        start, last = self._runs.get(path, (number, number))
+        start, last = self._sequential.get(path, (number, number))
         start = start if last <= number <= last + 1 else number
-        self._runs[path] = start, number
+        self._sequential[path] = start, number
         ahead = range(number + 1, number + 1 + min(number - start, AHEAD_CHUNKS_MAX))
         for stored in self._copies(name):
             data = chunk_cache.expand(stored, path, number)
@@ -576,16 +590,20 @@ class Mirror:
         for name, row in self.folders.get(parent, {}).items():
             if row.is_file and row.chunks == 1 and name.endswith(extension):
                 if f"{parent}/{name}" not in self.read_files:
-                    room, wanted[f"{parent}/{name}"] = room - row.size - FILE_BYTES, row
+                    room -= row.size + FILE_BYTES
+                    wanted[f"{parent}/{name}"] = row
                 if room < 0:
                     return
         for other, row in wanted.items():
             name = f"{entries.version_key(other, row)}.0"
-            if not self.supply.packs.mask_of(name) and self.lacking(other, row, [0]):
+            if not self.source.packs.mask_of(name) and self.lacking(other, row, [0]):
                 self._ask_for(other, row, [0], is_guess=True)
 
     def _together(self, path: str, row: FileRow, number: int) -> list[int]:
-        """Return the chunks to ask for at once. Those of an own copy cost nothing."""
+        """Return the chunks to ask for along with a certain one.
+
+        Those that match a file on this machine are only compared, not transferred.
+        """
         if not local_programs.may_have(path, row.size):
             return [number]
         first = number - number % COMPARED_CHUNKS
@@ -595,12 +613,12 @@ class Mirror:
     def _copies(self, name: str) -> Iterable[bytes]:
         yield self._held.get(name, b"")
         yield self._cache.stored(name)
-        if self.supply.trace is not None:
-            yield self.supply.trace.stored(name)
+        if self.source.trace is not None:
+            yield self.source.trace.stored(name)
 
     def stored(self, name: str) -> bytes:
         """Return a chunk in its stored form, for a trace; or b''."""
-        if name in self._staying:
+        if name in self._memory_only:
             return b""
         return next(filter(None, self._copies(name)), b"")
 
@@ -612,7 +630,7 @@ class Mirror:
     def lacking(self, path: str, row: FileRow, numbers: Iterable[int]) -> list[int]:
         """Return those of a file's chunks that are neither here nor on their way."""
         key = entries.version_key(path, row)
-        trace = self.supply.trace
+        trace = self.source.trace
         names = ((n, f"{key}.{n}") for n in numbers if n < row.chunks)
         return [
             number
@@ -655,7 +673,7 @@ class Mirror:
             now = entries.parse_row(head["now"])
             self._adopt(path, row, now, retry, lambda why: finish({"denied": why}, b""))
 
-        self.supply.ask(request, on_answer)
+        self.source.ask(request, on_answer)
 
     def _adopt(
         self,
@@ -690,7 +708,7 @@ class Mirror:
             accept()
         elif served is not None and served.is_known:
             request = {"ask": "sum", "path": path, "row": new, "spans": served.spans}
-            self.supply.ask(request, on_sum)
+            self.source.ask(request, on_sum)
         else:
             refuse(entries.TOUCHED if path in self.inputs else entries.CHANGED)
 
@@ -705,19 +723,21 @@ class Mirror:
     ) -> None:
         self._asked.difference_update(names)
         if "denied" in head:
-            self.absences += head["denied"] == AWAY
+            if head["denied"] == AWAY:
+                self.absences += 1
             self._denied.update(
                 dict.fromkeys(names, Denied(string(head["denied"]), path))
             )
             return
-        self._held[key], offset = b"", 0  # The file is served.
+        self._held[key] = b""  # This notes that the caller serves the file.
+        offset = 0
         for pair in sequence(head["sizes"]):
             number, size = map(entries.whole, sequence(pair))
             stored = body[offset : offset + size] or OWN_COPY + own[number].encode()
             offset += size
             self._held[f"{key}.{number}"] = stored
             if head.get("stays"):  # Other nodes can read the cache.
-                self._staying.add(f"{key}.{number}")
+                self._memory_only.add(f"{key}.{number}")
             else:
                 self._cache.store(f"{key}.{number}", stored)
         while len(self._held) > HELD_CHUNKS:

@@ -64,7 +64,7 @@ class ShownTree(NamedTuple):
 
 
 class Inode(NamedTuple):
-    """What the kernel knows by a number."""
+    """A file or directory that the kernel knows by a number."""
 
     tree: ShownTree
     path: str
@@ -73,9 +73,10 @@ class Inode(NamedTuple):
 
 
 class InodeNumbers:
-    """A tree is one device, so the caller's file systems must share its numbers.
+    """Assigns the inode numbers of one tree.
 
-    A file keeps its own, which git remembers, unless another device has taken it.
+    A tree is one device, so the caller's file systems must share its numbers. A file
+    keeps its own, which git remembers, unless another device has taken it.
     """
 
     def __init__(self) -> None:
@@ -97,7 +98,10 @@ class InodeNumbers:
 
 
 class MountedTrees:
-    """Serves the kernel. `on_denied` gets a mirror, the denial and the thread's id."""
+    """One FUSE file system, which shows several mirrors to the kernel.
+
+    `on_denied` gets a mirror, the denial and the thread's id.
+    """
 
     def __init__(
         self,
@@ -183,7 +187,7 @@ class MountedTrees:
             return set()
         inodes = (self._inodes.get(each.node) for each in self._waiting.values())
         mirrors = (inode.tree.mirror for inode in inodes if inode)
-        return {mirror for mirror in mirrors if not mirror.supply.is_local}
+        return {mirror for mirror in mirrors if not mirror.source.is_local}
 
     def serve(self) -> None:
         """Take one request from the kernel."""
@@ -194,7 +198,8 @@ class MountedTrees:
         if request.opcode == Opcode.INTERRUPT:
             self._interrupted.add(request.first)
         elif request.opcode not in (Opcode.FORGET, Opcode.BATCH_FORGET):
-            self._waited_s, self._waits_since = self.waited_s, monotonic()
+            self._waited_s = self.waited_s
+            self._waits_since = monotonic()
             self._waiting[request.unique] = request
             self._attempt(request)
 
@@ -231,7 +236,8 @@ class MountedTrees:
                 self._reply(request.unique, errno.EIO)
 
     def _reply(self, unique: int, result: bytes | int) -> None:
-        self._waited_s, self._waits_since = self.waited_s, monotonic()
+        self._waited_s = self.waited_s
+        self._waits_since = monotonic()
         del self._waiting[unique]
         self._failing.pop(unique, None)
         with suppress(FileNotFoundError):  # The kernel has given it up.
@@ -279,7 +285,7 @@ class MountedTrees:
 
     def _open(self, number: int, inode: Inode, is_set_id: bool) -> bytes | int:
         mirror = inode.tree.mirror
-        if not (self._opens_left and mirror.supply.is_foreseen):
+        if not (self._opens_left and mirror.source.is_foreseen):
             self.stop_pack_fetches()  # After this answer, the kernel reports no `open`.
             return errno.ENOSYS
         self._opens_left -= 1
@@ -314,7 +320,7 @@ class MountedTrees:
 
     def _owner_of(self, inode: Inode) -> tuple[int, int]:
         """An overlay can write only to what is ours, and only below our directories."""
-        scope = inode.tree.mirror.supply.scope
+        scope = inode.tree.mirror.source.scope
         is_above_mine = inode.row.is_directory and (
             not scope.is_system(inode.path)
             or any(places.is_within(own, inode.path) for own in scope.own)

@@ -53,7 +53,9 @@ class Coverage:
     def gaps(self, mirrors: Sequence[Mirror], trace: TraceFile | None) -> TraceGaps:
         """Return the gaps so far. Without a trace, every file is one."""
         if trace is not self._trace:
-            self._trace, self._compared, self._gaps = trace, {}, TraceGaps()
+            self._trace = trace
+            self._compared = {}
+            self._gaps = TraceGaps()
         for mirror in mirrors:
             for is_data in self._new_gaps(mirror, trace):
                 has_data, has_programs = self._gaps
@@ -91,9 +93,9 @@ class Coverage:
 class Tracing:
     """A trace in the making. Call `fetch_more` until it returns False, then `write`."""
 
-    def __init__(self, mirrors: Sequence[Mirror], supply: MirrorSource) -> None:
+    def __init__(self, mirrors: Sequence[Mirror], source: MirrorSource) -> None:
         self._mirrors = mirrors
-        self._supply = supply
+        self._source = source
         self._absences = [mirror.absences for mirror in mirrors]
         self._files: list[TracedFile] = []
         self._planned: set[tuple[str, int]] = set()  # paths and numbers of chunks
@@ -130,7 +132,7 @@ class Tracing:
         for file in sorted(read, key=lambda file: file.row.size):
             # A pack may have supplied these, and it has no whole chunks.
             numbers = [n for n, _ in by_chunk(file.mirror.touched.get(file.path, 0))]
-            if self._supply.scope.is_program(file.path):
+            if self._source.scope.is_program(file.path):
                 program_bytes += file.row.size
                 if program_bytes <= PROGRAM_BYTES_MAX:
                     numbers = list(range(file.row.chunks))
@@ -146,10 +148,9 @@ class Tracing:
 
     def write(self, target: str) -> None:
         """Write the trace. Raises OSError or OverLimit."""
-        earlier = self._supply.trace
-        folders, seen = (
-            (dict(earlier.folders), dict(earlier.seen)) if earlier else ({}, {})
-        )
+        earlier = self._source.trace
+        folders = dict(earlier.folders) if earlier else {}
+        seen = dict(earlier.seen) if earlier else {}
         for mirror in self._mirrors:
             # The kernel does not ask again for what it has listed for an earlier job.
             folders.update(
@@ -165,7 +166,7 @@ class Tracing:
             raise
 
     def _chunks(self) -> Iterator[tuple[str, bytes]]:
-        earlier = self._supply.trace
+        earlier = self._source.trace
         yield from earlier.chunks() if earlier else ()
         for mirror, path, row in self._files:
             key = entries.version_key(path, row)

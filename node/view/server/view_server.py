@@ -63,14 +63,15 @@ RECEIVE_BYTES = 1 << 18
 IDLE_JOBS_MAX = 4  # whose mirrors are kept
 SYSTEM_PATH = "/usr/bin", "/usr/sbin", "/bin", "/sbin"
 # A file is worth a copy if one run reads so much of it, or if all runs together do.
-MOSTLY, AGAIN = 0.7, 1.5
+ONE_RUN_SHARE = 0.7
+ALL_RUNS_SHARE = 1.5
 CHECKED_MAX = 20_000  # paths; a new mirror is quicker than a check of more
 
 _index_at = lru_cache(maxsize=1)(read_index)  # The calls of a loop have the same one.
 
 
 class MachineTree(NamedTuple):
-    """The mirror of all but the directory."""
+    """The mirror of the caller's machine, apart from the job's directory."""
 
     mirror: Mirror
     path: str  # where it is mounted
@@ -78,32 +79,35 @@ class MachineTree(NamedTuple):
 
 
 class ViewJob:
-    """A job, as long as its mirrors are kept."""
+    """The mirrors of one job, and the plan for mounting them."""
 
     def __init__(
-        self, index: DirectoryIndex, plan: MountPlan, supply: MirrorSource
+        self, index: DirectoryIndex, plan: MountPlan, source: MirrorSource
     ) -> None:
         self.index = index
         self.plan = plan
-        self.supply = supply
+        self.source = source
         self.mirrors: list[Mirror] = []
         self.stand_ins: Mirror | None = None  # see privileged.py
         self.directory = ""  # where it is mounted
         self.machine: MachineTree | None = None
         self.coverage = Coverage(index.scope)
         self.tracing: Tracing | None = None
-        self.runs = self.successes = 0
+        self.runs = 0  # the number of `begin` requests that no `leave` has undone
+        self.successes = 0
         self.series = ""  # the usage of a call without a label
-        # The bytes of inputs that were served until the last run's end; None: reported.
+        # By input: how many of its bytes had been served when the last run ended, or
+        # None once the node has been told that it is worth a copy.
         self._served: dict[str, int | None] = {}
         self.is_cold = True  # The kernel has cached nothing for an earlier job.
         self.is_stale = False  # A file has changed, so a next run starts anew.
         self.outdated: set[Mirror] = set()  # in which a program has changed
-        self.waiting: list[Callable[[], None]] | None = []  # None once it is ready
+        # These answer the `begin` requests so far. It is None once the job is ready.
+        self.waiting: list[Callable[[], None]] | None = []
 
     @property
     def trees(self) -> list[Mirror]:
-        """All that is mounted for it."""
+        """All mirrors that are mounted for the job."""
         return [*self.mirrors, *filter(None, [self.stand_ins])]
 
     def lend(self, stored: Mapping[str, tuple[str, int]]) -> None:
@@ -127,8 +131,12 @@ class ViewJob:
             if row is None or before is None:
                 continue
             size = self._served[path] = mirror.served_bytes(full)
-            if size - before > MOSTLY * row.size or size > AGAIN * row.size:
-                found[path], self._served[path] = entries.version_key(full, row), None
+            if (
+                size - before > ONE_RUN_SHARE * row.size
+                or size > ALL_RUNS_SHARE * row.size
+            ):
+                found[path] = entries.version_key(full, row)
+                self._served[path] = None
         return found
 
     def expect(self, usage: str, folders: set[str]) -> None:
@@ -140,29 +148,29 @@ class ViewJob:
             self.machine.mirror.expect(folders - inside)
 
     def report_use(self, usage: object) -> None:
-        """After a success: tell the caller about further pages, ever more rarely."""
+        """After a success, tell the caller which further pages the job has used.
+
+        This is done after the first success, the second, the fourth, and so on.
+        """
         self.successes += 1
         if self.successes & self.successes - 1:  # not a power of two
             return
-        used = Footprint(
-            is_exact=self.is_cold
-            and self.successes == 1
-            and not self.supply.is_foreseen
-        )
+        is_first = self.is_cold and self.successes == 1
+        used = Footprint(is_exact=is_first and not self.source.is_foreseen)
         for mirror in self.mirrors:
             mirror.add_use_to(used)
         if used.files:
             request = {"ask": "used", "usage": usage, "used": used.encode()}
-            self.supply.ask({**request, "series": self.series}, lambda head, body: None)
+            self.source.ask({**request, "series": self.series}, lambda head, body: None)
 
     def use_trace(self, path: str) -> None:
         """Change to another trace. Raises OSError or ValueError."""
-        if self.supply.trace is None or self.supply.trace.path != path:
-            self.supply.trace = TraceFile(path)
+        if self.source.trace is None or self.source.trace.path != path:
+            self.source.trace = TraceFile(path)
 
 
 class ViewServer:
-    """Serves the kernel and the node."""
+    """The event loop that answers the kernel's FUSE requests and the node."""
 
     def __init__(self, node: socket.socket, own: NodeFolders) -> None:
         self._node = node
@@ -171,7 +179,7 @@ class ViewServer:
         self._cache = ChunkCache(own.state)
         stage = f"{own.state}/views/stage"
         namespaces.call("mount", "leoronic", stage, "tmpfs", 0, "mode=755")
-        # See undoing.py.
+        # This file grows with each denial, which undoing.py can see.
         self._denials = open(f"{stage}/denials", "ab", 0)
         self.planner = MountPlanner(own, stage)
         self._data = MountedTrees(f"{stage}/trees", CHUNK_BYTES, self._on_denied)
@@ -220,7 +228,8 @@ class ViewServer:
     def _report_waits(self) -> None:
         awaited = self._data.awaited() | self._programs.awaited()
         if awaited != self._awaited:
-            self._awaited, jobs = awaited, self._jobs.items()
+            self._awaited = awaited
+            jobs = self._jobs.items()
             self._send({"waiting": [k for k, job in jobs if awaited & {*job.mirrors}]})
 
     @property
@@ -274,7 +283,7 @@ class ViewServer:
             folders = set(map(entries.parse_absolute, hint["folders"]))
             job = self._jobs[hint["job"]]
             job.expect(hint["usage"], folders)
-            job.supply.is_foreseen = hint["exact"]
+            job.source.is_foreseen = hint["exact"]
         elif hint["do"] == "untrace":
             self._jobs[hint["job"]].tracing = None
 
@@ -284,7 +293,7 @@ class ViewServer:
         self._send({"request": request, "number": number, "job": job})
 
     def _on_denied(self, mirror: Mirror, denial: Denied, thread: int) -> bool:
-        """Tell the node, unless it has asked itself; return whether it was told."""
+        """Report a denial unless the node itself asked; return True if reported."""
         is_nodes = os.path.exists(f"/proc/{os.getppid()}/task/{thread}")
         if is_nodes and denial.why != FOREIGN:  # It would meet that in every run.
             return False
@@ -314,7 +323,8 @@ class ViewServer:
             job = None
         job = self._jobs[key] = job or self._new_job(key, request)
         if job.machine is not None and job.machine.mirror in job.outdated:
-            self._equip(job, None, is_full=True)  # The runs in progress keep theirs.
+            # The runs in progress keep their mirror.
+            self._make_ready(job, None, is_full=True)
         job.runs += 1
         if request["trace"]:
             with suppress(OSError, ValueError):
@@ -350,7 +360,7 @@ class ViewServer:
                 mirror.report_reads()
             if request["usage"]:
                 job.report_use(request["usage"])
-            trace = job.supply.trace
+            trace = job.source.trace
             gaps = job.coverage.gaps(job.mirrors, trace)
             whole = job.mostly_read(request["in parts"])
         return {
@@ -367,12 +377,12 @@ class ViewServer:
             raise OSError("the job's mirrors are gone")
         if request["trace"]:
             job.use_trace(request["trace"])
-        elif job.supply.trace and not os.path.exists(job.supply.trace.path):
-            job.supply.trace = None
-        gaps = job.coverage.gaps(job.mirrors, job.supply.trace)
+        elif job.source.trace and not os.path.exists(job.source.trace.path):
+            job.source.trace = None
+        gaps = job.coverage.gaps(job.mirrors, job.source.trace)
         if not request["path"] or (request["trace"] and not gaps.has_programs):
             return self._answer(request_id, {"gaps": gaps})
-        tracing = job.tracing = job.tracing or Tracing(job.mirrors, job.supply)
+        tracing = job.tracing = job.tracing or Tracing(job.mirrors, job.source)
         if tracing.fetch_more():
             self._tracings[tracing] = request_id
         else:
@@ -407,17 +417,17 @@ class ViewServer:
             index, plan, MirrorSource(partial(self._ask, key), scope, is_local)
         )
         job.series = request["series"]
-        job.supply.since_ns = entries.whole(request["since"])
-        job.supply.has_label = request["has_label"]
+        job.source.since_ns = entries.whole(request["since"])
+        job.source.has_label = request["has_label"]
         folders = {f"{top}/{p}".rstrip("/"): each for p, each in index.folders.items()}
-        mirror = Mirror(job.supply, self._cache, plan.points, folders)
+        mirror = Mirror(job.source, self._cache, plan.points, folders)
         copied = {f"{top}/{path}" for path in index.followed}
 
         def follows(path: str) -> bool:  # Where it is possible, a link stays a link.
             return path in copied or not (is_full or is_local)
 
         job.mirrors.append(mirror)
-        job.supply.packs = self._packs
+        job.source.packs = self._packs
         has_programs = any(each.startswith(top + "/") for each in scope.prefixes)
         trees = self._programs if is_full and has_programs else self._data
         shown = ShownTree(mirror, top, follows, False, request["native_code"])
@@ -426,7 +436,7 @@ class ViewServer:
             self._add_stand_ins(job)
         earlier = self._earlier_like(job) if is_full else None
         if earlier is None or earlier.machine is None:
-            self._equip(job, None, is_full)
+            self._make_ready(job, None, is_full)
         else:
             self._inherit(job, earlier, earlier.machine)
         return job
@@ -439,7 +449,7 @@ class ViewServer:
         if job.series and job.series == earlier.series:
             job.successes = earlier.successes
         else:
-            mirror.add_use_to(Footprint())  # That was another job's.
+            mirror.add_use_to(Footprint())  # Discard the other job's use.
 
         def on_answer(answer: Head, body: bytes) -> None:
             with suppress(KeyError, OSError):
@@ -447,25 +457,26 @@ class ViewServer:
                     self._programs.withdraw(
                         mirror, mirror.forget(answer, job.plan.points)
                     )
-                    return self._equip(job, machine, is_full=True)
+                    return self._make_ready(job, machine, is_full=True)
             self._drop(mirror)
-            self._equip(job, None, is_full=True)
+            self._make_ready(job, None, is_full=True)
 
-        job.supply.ask(mirror.hand_over(job.supply), on_answer)
+        job.source.ask(mirror.hand_over(job.source), on_answer)
 
     def _add_stand_ins(self, job: ViewJob) -> None:
         """Let a directory view notice the machine's set-id programs."""
-        prefixes = job.index.scope.prefixes if job.supply.is_local else ()
+        prefixes = job.index.scope.prefixes if job.source.is_local else ()
         folders = [each + end for each in prefixes for end in ("", "/bin", "/sbin")]
         programs = privileged.programs_in([*os.get_exec_path(), *SYSTEM_PATH, *folders])
         job.stand_ins = Mirror(
-            job.supply, self._cache, (), privileged.as_tree(programs)
+            job.source, self._cache, (), privileged.as_tree(programs)
         )
         top = self._data.show(ShownTree(job.stand_ins, "/", lambda path: False, True))
         steps = [["bind if there", top + path, path] for path in programs]
         job.plan = job.plan._replace(steps=[*steps, *job.plan.steps])
 
     def _earlier_like(self, job: ViewJob) -> ViewJob | None:
+        """Return an idle job whose mirror of the machine this job can take over."""
         scope = job.index.scope
         awaited = self._programs.awaited()
         for each in reversed(list(self._jobs.values())):
@@ -482,12 +493,14 @@ class ViewServer:
                 return each
         return None
 
-    def _equip(self, job: ViewJob, machine: MachineTree | None, is_full: bool) -> None:
+    def _make_ready(
+        self, job: ViewJob, machine: MachineTree | None, is_full: bool
+    ) -> None:
         """Give a job the mirror of its machine, and let its runs begin."""
         if machine is not None:
             job.is_cold = False
         elif is_full:
-            mirror = Mirror(job.supply, self._cache, job.plan.points, {})
+            mirror = Mirror(job.source, self._cache, job.plan.points, {})
             for path in places.NODES_FILES:
                 with suppress(OSError), open(path, "rb") as file:
                     mirror.own_files[path] = file.read()
@@ -534,7 +547,7 @@ def _ancestry(pid: int) -> list[int]:
 
 
 def _try_overlay(own: NodeFolders, scratch: str) -> None:
-    """Mount one like a run's, and remove a file from it."""
+    """Mount an overlay like a run's, and replace a folder in it. Raises OSError."""
     lower = f"{own.state}/views/stage/trial"
     upper, work, point = (f"{scratch}/{name}" for name in ("upper", "work", "point"))
     os.mkdir(scratch)
@@ -552,10 +565,12 @@ def _try_overlay(own: NodeFolders, scratch: str) -> None:
 
 
 def _try_listening() -> None:
-    """Without a listener, nobody would notice the renames that a view refuses."""
-    from node.kernel.rename_filter import (
-        listen,
-    )  # It would slow the start of every view.
+    """Check that renames can be intercepted. Raises OSError.
+
+    Without a listener, nobody would notice the renames that a view refuses.
+    """
+    # At the top, this import would slow the start of every view.
+    from node.kernel.rename_filter import listen
 
     os.close(listen())
 
@@ -566,7 +581,10 @@ def _ready_notice(obstacle: str) -> bytes:
 
 
 def main(arguments: list[str]) -> int:
-    """Serve: VERSION STATE PROGRAM TEMPORARY UID GID TRIAL. With a TRIAL, only try."""
+    """Serve the node, or with a TRIAL folder only test whether views can be mounted.
+
+    The arguments are VERSION STATE PROGRAM TEMPORARY UID GID TRIAL.
+    """
     version, state, program, temporary, uid, gid, trial = arguments
     node = socket.socket(fileno=0)
     own = NodeFolders(state, program, temporary)

@@ -28,7 +28,7 @@ NO_ANSWER: Head = {"denied": AWAY, "path": ""}
 
 
 class JobClaim(NamedTuple):
-    """What every request says about its job."""
+    """The fields by which every request to the caller identifies its job."""
 
     index_file: File
     job: str
@@ -37,7 +37,10 @@ class JobClaim(NamedTuple):
 
 
 class CallerLink:
-    """The requests of one job. `at_home` answers them if this node is the caller."""
+    """Sends one job's requests to its caller.
+
+    `at_home` answers them if this node is the caller.
+    """
 
     def __init__(
         self,

@@ -47,12 +47,12 @@ class KnownJob:
         self.ask = caller.ask if home is caller else NestedLink(home, caller, index).ask
         self.missed_once: set[str] = set()  # by its tasks here
         self.missed_often: set[str] = set()
-        self.lent: set[str] = set()  # see lending.direct_steps
-        # Lent files: where, at an offset; or a digest and AT_CALLER.
+        self.lent: set[str] = set()  # see LentInputs.steps
+        # By lent input: a stored file and an offset, or a digest and AT_CALLER.
         self.stored: dict[str, tuple[str, int]] = {}
         self.is_outdated = False  # Its next run needs a view that has cached nothing.
         self.hides_inputs = False  # Its view does not show all that was sent.
-        # What a server has been told of those, by its pid and where it shows them.
+        # What a server has been told of `stored`, by its pid and the mirror's path.
         self.told: dict[tuple[int, str], dict[str, tuple[str, int]]] = {}
         self.written: set[str] = set()  # lent inputs that its tasks here have touched
         self.rewrites_files = False  # Its tasks write into several existing files.

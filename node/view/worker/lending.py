@@ -1,8 +1,10 @@
 """Inputs that a view reads from the store, so that no copy of them is written.
 
-A *lent* input is left out of the workspace. The caller's directory shows through at its
-path, and the server takes the bytes from the stored content. The overlay copies it only
-if the task opens it for writing.
+An input is normally copied from the content store into a run's workspace. A *lent*
+input is not copied: the run reads the one existing copy, which it cannot change. The
+input is left out of the workspace, so the view's lower layer shows through at its path,
+and the server takes the bytes from the stored content. The overlay makes a private copy
+only if the task opens it for writing.
 
 Large inputs are lent to save the copying. In a working tree of git all are, because a
 copy has another inode, and `git diff-index` would take it for a changed file.
@@ -61,9 +63,8 @@ def lend(
         _lend_large_data(layout, job, contents, data)
     if has_stand_ins:  # They need lasting inode numbers.
         return
-    for entry, manifest in [
-        i for i in items if is_all or i.entry.size >= LENT_BYTES_MIN
-    ]:
+    candidates = [item for item in items if is_all or item.entry.size >= LENT_BYTES_MIN]
+    for entry, manifest in candidates:
         path = entry.path
         is_worth = entry.is_large and not (path in job.written or _is_program(entry))
         if not (
@@ -83,7 +84,10 @@ def lend(
 
 
 def _is_program(entry: Entry) -> bool:
-    """The add copies programs, whereas data on exFAT only seems executable."""
+    """Return whether an input is a program that the add has copied.
+
+    Data on exFAT only seems executable, and stays in place.
+    """
     return entry.is_program and not is_in_place(entry.digest)
 
 

@@ -24,7 +24,10 @@ LACKING_SHARE = 0.15
 
 
 class PackFetch:
-    """The packs of one usage, for one server. Both futures are always resolved."""
+    """Fetches the packs of one usage for one server.
+
+    Both futures are resolved in the end, even if that fails.
+    """
 
     def __init__(self, parts: ViewParts) -> None:
         self.folders: LoopFuture[Sequence[object]] = LoopFuture()  # to be listed
@@ -40,11 +43,11 @@ class PackFetch:
     async def run(self, usage: object, caller: CallerLink, server: ViewProcess) -> None:
         """Get the packs that are worth it, and tell the server."""
         try:
-            shelved = await self._loop.in_thread(self._cached_packs.packs)
-            recent = shelved[:RECENT_MAX]
+            cached = await self._loop.in_thread(self._cached_packs.packs)
+            recent = cached[:RECENT_MAX]
             tables = {}
             with suppress(KeyError, OSError, ValueError):  # The view can do without.
-                tables = await self._ask(usage, caller, shelved)
+                tables = await self._ask(usage, caller, cached)
                 await self._fetch(tables, recent, caller)
             held = [p.digest for p in tables if p.digest in self._contents.held]
             for digest in {*held, *recent}:

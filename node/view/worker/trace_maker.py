@@ -28,7 +28,10 @@ PAUSE_S = 0.3
 
 
 class TraceMaker:
-    """The traces of the job that a server knows by a key, and shows at a directory."""
+    """Makes the traces of the job that a server knows by `key`.
+
+    `directory` is where the server shows that job.
+    """
 
     def __init__(
         self, parts: ViewParts, server: ViewProcess, key: str, directory: str

@@ -44,9 +44,10 @@ if TYPE_CHECKING:
     from node.view.worker.pack_fetch import PackFetch
     from node.view.worker.trace_maker import TraceMaker
 
-WATCHED_RUNS, WATCH_S = 3, 0.04  # so many of a job's runs at home, after this long
+WATCHED_RUNS = 3  # So many of a job's runs at home are sampled for its packs.
+WATCH_S = 0.04  # Sampling begins this long after a run's start.
 IDLE_S = 10.0  # after its last run, a view ends
-COMPILER_IDLE_S = 45.0  # ... if it has another machine's compiler; a build has pauses
+COMPILER_IDLE_S = 45.0  # instead, with another machine's compiler: a build has pauses
 JOB_S = 600.0  # after the last start of a run, the jobs are forgotten
 JOBS_MAX = 8  # that are remembered besides those with runs
 USAGES_MAX = 32  # whose packs a server is known to have
@@ -58,7 +59,7 @@ class SentBegin(NamedTuple):
     request: BeginRequest
     answer: LoopFuture[BeginAnswer | ErrorAnswer]
     denials: int  # how many the server had reported before
-    waited_s: float | None = None  # the server's count at the end of its last run
+    waited_s: float | None = None  # the server's `waited` after its last run
 
 
 class BatchInView(Protocol):
@@ -69,7 +70,7 @@ class BatchInView(Protocol):
     recorder: LackRecorder
 
     def belongs_to(self, view_key: str) -> bool:
-        """Return whether the server knows its job by a key."""
+        """Return whether a key is the server's name for this batch's job."""
 
     def on_denied(self, why: str, path: str) -> None:
         """Learn that the caller has not supplied a path."""
@@ -78,18 +79,21 @@ class BatchInView(Protocol):
         """Learn whether its job is waiting for the caller's files now."""
 
     def as_parent(self, lasting_id: str) -> ParentTask | None:
-        """Return what it hands down to the tasks that it adds on this node."""
+        """Return what a task inherits if the running task adds it on this node."""
 
 
 class ServedJob:
-    """A job of one server. It does not refer to the job's index, which is large."""
+    """What a node remembers about a job that one server shows.
+
+    It does not refer to the job's index, which is large.
+    """
 
     def __init__(self, job: KnownJob) -> None:
         self.ask = job.ask
         self.has_packs = False
         self.watched_runs = 0
 
-    def on_primed(self) -> None:
+    def on_packs_fetched(self) -> None:
         """Learn that the server has its packs."""
         self.has_packs = True
 
@@ -97,7 +101,7 @@ class ServedJob:
 class CallersView:
     """The server for one caller, and its runs.
 
-    The admission of a run that has ended serves the next run that would ask the same,
+    The `begin` of a run that has ended serves the next run that would ask the same,
     unless the server has denied anything: a new `begin` may then get a fresh mirror.
     """
 
@@ -124,26 +128,26 @@ class CallersView:
         for usage in list(self.pack_fetches)[:-USAGES_MAX]:
             del self.pack_fetches[usage]
 
-    def admit(self, request: BeginRequest) -> SentBegin:
+    def send_begin(self, request: BeginRequest) -> SentBegin:
         """Have the server begin a run."""
         if self._spare and self._spare[-1].request == request:
             return self._spare.pop()
-        self._return_spare()
+        self._leave_spare()
         return SentBegin(request, self.process.ask(request), self._denials)
 
-    def release(self, admission: SentBegin) -> None:
-        """Undo `admit`."""
-        if admission.waited_s is not None and admission.denials == self._denials:
-            self._spare.append(admission)
+    def release(self, sent_begin: SentBegin) -> None:
+        """Undo `send_begin`."""
+        if sent_begin.waited_s is not None and sent_begin.denials == self._denials:
+            self._spare.append(sent_begin)
         else:
-            self._return(admission)
+            self._send_leave(sent_begin)
 
-    def _return_spare(self) -> None:
+    def _leave_spare(self) -> None:
         while self._spare:
-            self._return(self._spare.pop())
+            self._send_leave(self._spare.pop())
 
-    def _return(self, admission: SentBegin) -> None:
-        self.process.send({"do": "leave", "job": admission.request["job"]})
+    def _send_leave(self, sent_begin: SentBegin) -> None:
+        self.process.send({"do": "leave", "job": sent_begin.request["job"]})
 
     def _on_message(self, event: ServerEvent | None) -> None:
         if event is None:
@@ -157,7 +161,7 @@ class CallersView:
                 run.on_waiting(any(map(run.belongs_to, event["waiting"])))
         else:
             self._denials += 1
-            self._return_spare()
+            self._leave_spare()
             self._on_denied(event)
 
     def _on_denied(self, denial: DenialNotice) -> None:
@@ -188,7 +192,7 @@ class CallersView:
 
 
 class ViewKeeper:
-    """Has the servers for this node's runs, and serves this node's own jobs."""
+    """Keeps the servers for this node's runs, and serves the files of its own jobs."""
 
     def __init__(self, parts: ViewParts) -> None:
         self._parts = parts
@@ -260,7 +264,11 @@ class ViewKeeper:
         return job
 
     def _forget_finished(self) -> None:
-        """Do this early, since Python seldom returns what its peak has needed."""
+        """Forget the jobs that have no further tasks.
+
+        This precedes the reading of another index, since Python seldom returns memory
+        to the system.
+        """
         for key in list(self._jobs):
             digest, label = key[:2]
             if not (label and self._parts.queries.may_need(digest)):
@@ -286,7 +294,7 @@ class ViewKeeper:
         return KnownJob(index, claim.since_ns, link_to(submitter.node, claim), home)
 
     def parent_at(self, root: str) -> ParentTask | None:
-        """In a thread: return what the run with a `view_root` hands down, if any."""
+        """In a thread: return the run that has this `view_root`, as a parent task."""
         thread = processes.read_process(int(root.split("/")[2]))
         for run in list(self._view_of):
             if thread is not None and run.recorder.parent_pid == thread.session:
@@ -324,17 +332,17 @@ class ViewKeeper:
         if obstacle:
             raise OSError(f"it cannot mount a view: {obstacle}")
 
-    def admit(self, run: BatchInView, request: BeginRequest) -> SentBegin:
+    def send_begin(self, run: BatchInView, request: BeginRequest) -> SentBegin:
         """Have the server begin an attached run."""
-        return self._view_of[run].admit(request)
+        return self._view_of[run].send_begin(request)
 
-    def detach(self, run: BatchInView, admission: SentBegin | None) -> None:
-        """Undo `attach` and `admit`."""
+    def detach(self, run: BatchInView, sent_begin: SentBegin | None) -> None:
+        """Undo `attach` and `send_begin`."""
         view = self._view_of.pop(run, None)
         if view is not None:
             del view.runs[run]
-            if admission is not None:
-                view.release(admission)
+            if sent_begin is not None:
+                view.release(sent_begin)
             self._end_if_idle(view)
             self.service.on_run_over()
 
@@ -344,7 +352,9 @@ class ViewKeeper:
 
     # --- packs and traces -------------------------------------------------------------
 
-    def prime(self, run: BatchInView, job: KnownJob, usage: Usage) -> PackFetch | None:
+    def fetch_packs(
+        self, run: BatchInView, job: KnownJob, usage: Usage
+    ) -> PackFetch | None:
         """Start getting an attached run's packs, unless its job has them."""
         view = self._view_of[run]
         parts = self._parts
@@ -355,11 +365,11 @@ class ViewKeeper:
 
             view.pack_fetches[usage.key] = PackFetch(parts)
             spawn(view.pack_fetches[usage.key].run(usage, job.caller, view.process))
-        view.pack_fetches[usage.key].done.when_done(view.jobs[job.key].on_primed)
+        view.pack_fetches[usage.key].done.when_done(view.jobs[job.key].on_packs_fetched)
         return view.pack_fetches[usage.key]
 
     def watch(self, run: BatchInView, job: KnownJob, record: Record) -> None:
-        """Learn from an attached run at home, if it is one of its job's first."""
+        """Sample the pages that a run at home uses, if it is among its job's first."""
         served = self._view_of[run].jobs[job.key]
         if served.watched_runs < WATCHED_RUNS:
             served.watched_runs += 1

@@ -17,7 +17,10 @@ EXIT_S = 3.0  # for a server to clean up when its node stops
 
 
 class ViewServers:
-    """`on_failed` is told why there are no views, at the start or later."""
+    """Starts and stops a node's view servers.
+
+    `on_failed` is told why the node cannot mount views, at its start or later.
+    """
 
     def __init__(
         self, loop: Loop, config: Settings, on_failed: Callable[[str], None]

@@ -17,7 +17,7 @@ from node.workspace.layout import Layout
 
 
 class WithheldInputs:
-    """Those of one job. Each is hashed once."""
+    """Adds the withheld files of one job to layouts, and hashes each only once."""
 
     def __init__(self) -> None:
         self._entries: dict[str, Entry] = {}  # by path

@@ -23,7 +23,7 @@ from node.workspace.workspace import WorkspaceDirectory
 
 
 class OutsideFiles:
-    """Those of one run. Without a `build`, it has none."""
+    """The files that one run has outside its directory. It has none until `build`."""
 
     def __init__(self, contents: ContentStore) -> None:
         self.path = ""
@@ -55,7 +55,8 @@ class OutsideFiles:
         """Make the layer at a path, where an earlier run may have left its own."""
         with suppress(FileExistsError):
             os.mkdir(path)
-        self.path, self.workspace = path, WorkspaceDirectory(path, self._contents)
+        self.path = path
+        self.workspace = WorkspaceDirectory(path, self._contents)
         self.workspace.take_over(0o755)
         if self._inherited is not None:
             self.workspace.build(self._inherited, is_cancelled)

@@ -11,7 +11,10 @@ from node.view.places import descent, is_within
 
 
 class OutsideWrites:
-    """The rules for one scope. Paths are absolute and without links."""
+    """Decides which of a run's writes outside its directory are dropped.
+
+    Paths are absolute and without links.
+    """
 
     def __init__(self, scope: Scope) -> None:
         self.scope = scope

@@ -27,15 +27,17 @@ class NotUndoable(Exception):
 
 
 class WriteUndoer:
-    """Of one view. Create it in the scratch directory, and `begin` in the view.
+    """Takes one task's writes out of a view, so that the next task can use it.
 
-    The arguments are those of Undoing, in node/running/interfaces.py.
+    Create it in the scratch directory, and call `begin` in the view. The arguments are
+    those of Undoing, in node/running/interfaces.py.
     """
 
     def __init__(self, upper: str, lowers: list[str], outside: str, denials: str):
         self._fds: list[int] = []
         try:
-            self._scratch, self._upper = self._open("."), self._open(upper)
+            self._scratch = self._open(".")
+            self._upper = self._open(upper)
             self._lowers = [self._open(path, O_PATH) for path in lowers]
             self._outside = self._open(outside) if outside else -1
             self._denials = self._open(denials)

@@ -41,9 +41,9 @@ def complete_folders(paths: Mapping[str, object], index: DirectoryIndex) -> set[
 def seal_complete(
     top: str, placed: Mapping[str, PlacedEntry], index: DirectoryIndex
 ) -> None:
-    """Detach the directories that are in a layer whole from the caller's.
+    """Mark as opaque the directories of which a layer has every entry.
 
-    The server is then never asked about them.
+    The overlay then never asks the server about them.
     """
     for path in complete_folders(placed, index):
         with suppress(OSError):  # It is read-only, or no directory.
@@ -56,7 +56,7 @@ def _is_whiteout(status: os.stat_result) -> bool:
 
 @contextmanager
 def _opened_up(path: str, is_live: bool) -> Iterator[bool]:
-    """Let us use a directory for a while; yield whether it was opaque."""
+    """Make a directory accessible for a while; yield whether it was opaque."""
     mode = stat.S_IMODE(os.lstat(path).st_mode)
     if mode & 0o700 != 0o700:
         os.chmod(path, mode | 0o700)
@@ -93,7 +93,7 @@ class DirectoryLayer:
         self._given = given
         self._is_live = is_live
         with in_turn(len(placed)):
-            self._visit("", hides_lower=False, has_lower=True)
+            self._walk("", hides_lower=False, has_lower=True)
         self._trace_inodes()
 
     def _trace_inodes(self) -> None:
@@ -143,7 +143,7 @@ class DirectoryLayer:
         }
         return names.union(os.listdir(f"{self._lowers[-1]}/{folder}"))
 
-    def _visit(self, prefix: str, hides_lower: bool, has_lower: bool) -> None:
+    def _walk(self, prefix: str, hides_lower: bool, has_lower: bool) -> None:
         with _opened_up(f"{self._upper}/{prefix}", self._is_live) as is_opaque:
             hides_lower |= is_opaque
             if hides_lower and is_store(prefix[:-1]) and prefix[:-1] in self.beneath:
@@ -176,7 +176,7 @@ class DirectoryLayer:
         elif before is not None and path not in self._placed:
             self._note(path, *before, now)
         if is_directory:
-            self._visit(path + "/", hides_lower, was_directory)
+            self._walk(path + "/", hides_lower, was_directory)
 
     def _note_gone(self, path: str) -> None:
         before = self._below(path)
@@ -189,6 +189,7 @@ class DirectoryLayer:
     def _note(
         self, path: str, lower: str, before: os.stat_result, now: os.stat_result | None
     ) -> None:
+        """Add a lower layer's entry to the baseline; `now` is None if it is gone."""
         kind = KINDS[stat.S_IFMT(before.st_mode)]
         entry = Entry(path, kind, before.st_mode & 0o777, before.st_mtime_ns)
         inode = NO_INODE if now is None else now.st_ino
@@ -232,17 +233,19 @@ class OutsideLayer:
         self._is_live = is_live
         self._rules = OutsideWrites(scope)
         self._inherited = inherited
-        self.has_new_files = self._visit("", has_lower=True)
+        self.has_new_files = self._walk("", has_lower=True)
 
-    def _visit(self, path: str, has_lower: bool) -> bool:
+    def _walk(self, path: str, has_lower: bool) -> bool:
+        """Examine a directory, and return whether it has anything to deliver."""
         with _opened_up(self._upper + path, self._is_live) as is_opaque:
             if is_opaque and has_lower and path:
                 self._on_change(path)
             names = os.listdir(self._upper + path)
             kept = [n for n in names if self._is_kept(f"{path}/{n}", has_lower)]
             self.kept.update(f"{path}/{name}" for name in kept)
-            for name in () if self._is_live else set(names).difference(kept):
-                remove_tree(f"{self._upper}{path}/{name}")
+            if not self._is_live:
+                for name in set(names).difference(kept):
+                    remove_tree(f"{self._upper}{path}/{name}")
         return bool(kept)
 
     def _is_kept(self, path: str, has_lower: bool) -> bool:
@@ -253,7 +256,7 @@ class OutsideLayer:
             was_directory = before is not None and stat.S_ISDIR(before.st_mode)
             if not is_new and before is not None and before.st_mode != now.st_mode:
                 self._on_change(path)
-            has_kept = self._visit(path, was_directory)
+            has_kept = self._walk(path, was_directory)
             return has_kept or (is_new and not self._rules.is_dropped(path))
         if is_new and not self._rules.is_dropped(path):
             return not _is_whiteout(now)

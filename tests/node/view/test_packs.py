@@ -188,7 +188,7 @@ def test_unknown_programs_are_guessed_and_a_twin_needs_only_the_table(caller):
     bash, mirror = os.path.realpath("/bin/bash"), caller.mirror(())
     assert {bash, os.path.realpath("/bin/cat")} < caller.packed()
     assert any("/libc" in path for path in caller.packed())
-    mirror.supply.packs.add_table(*caller.packs().values())
+    mirror.source.packs.add_table(*caller.packs().values())
     check_reads(mirror, bash, [0, CHUNK_BYTES])
     assert not caller.asked
 
@@ -224,8 +224,8 @@ def test_a_trace_has_whole_programs_without_the_pack_or_is_not_made(caller, is_a
     mirror, path = caller.mirror(caller.packs()), str(caller.top / "trace")
     check_reads(mirror, caller.library)
     if is_away:
-        mirror.supply.ask = lambda request, then: then({"denied": "away"}, b"")
-    tracing = Tracing([mirror], mirror.supply)
+        mirror.source.ask = lambda request, then: then({"denied": "away"}, b"")
+    tracing = Tracing([mirror], mirror.source)
     assert tracing.fetch_more()
     if is_away:
         pytest.raises(OSError, tracing.fetch_more)

@@ -32,26 +32,26 @@ def view():
 
 
 def begin(view, job):
-    return view.admit({"do": "begin", "job": job})
+    return view.send_begin({"do": "begin", "job": job})
 
 
-def end(view, admission):
-    view.release(admission._replace(waited_s=0.0))
+def end(view, sent_begin):
+    view.release(sent_begin._replace(waited_s=0.0))
 
 
-def test_one_admission_serves_a_jobs_runs_until_another_job_begins(view):
+def test_one_begin_serves_a_jobs_runs_until_another_job_begins(view):
     for job in "aaab":
         end(view, begin(view, job))
     assert view.process.heard == ["begin a", "leave a", "begin b"]
 
 
-def test_the_admission_of_a_run_that_never_started_is_not_reused(view):
+def test_the_begin_of_a_run_that_never_started_is_not_reused(view):
     view.release(begin(view, "a"))
     begin(view, "a")
     assert view.process.heard == ["begin a", "leave a", "begin a"]
 
 
-def test_no_admission_is_reused_after_a_denial(view):
+def test_no_begin_is_reused_after_a_denial(view):
     running = begin(view, "a")
     end(view, begin(view, "a"))
     view.process.say({"denied": "changed", "path": "/x", "job": "a", "pids": []})
