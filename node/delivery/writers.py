@@ -13,20 +13,17 @@ Everything here may block, so it runs in a thread.
 
 from __future__ import annotations
 
-import fcntl
 import os
-import signal
 import stat
 import time
 from contextlib import suppress
 from enum import Enum
 from typing import Iterator
 
+from node.kernel.file_calls import is_lease_refused
 from records.compat import NamedTuple
 
-SURVEY_NS = (
-    10**9
-)  # Without leases, one survey of /proc serves the results of this long.
+SURVEY_NS = 10**9  # Without leases, one survey of /proc is reused for this long.
 SERVERS = ("nfs", "nfs4", "cifs", "smb3")  # These also refuse leases on unused files.
 
 
@@ -115,7 +112,7 @@ class Writers:
         """Return a file's writers, trusting no survey from before `since_ns`."""
         if not stat.S_ISREG(status.st_mode):
             return []
-        is_refused = _is_lease_refused(path)
+        is_refused = is_lease_refused(path)
         if is_refused is False:
             return []
         last = self._survey
@@ -128,28 +125,7 @@ class Writers:
         found = list(survey.writers(path, status))
         if found or survey.is_on_server(status):
             return found
-        return [UNSEEN] if _is_lease_refused(path) else []
-
-
-def _is_lease_refused(path: str) -> bool | None:
-    """Return whether a read lease is refused as busy; None if we cannot ask for one."""
-    try:
-        fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW)
-    except OSError:
-        return None
-    try:
-        # A writer that arrives now breaks the lease. The usual signal for that, SIGIO,
-        # would end the node, whereas SIGURG is ignored.
-        fcntl.fcntl(fd, fcntl.F_SETSIG, signal.SIGURG)
-        fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_RDLCK)
-        fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_UNLCK)  # A fork may share `fd`.
-    except BlockingIOError:
-        return True
-    except OSError:
-        return None
-    finally:
-        os.close(fd)
-    return False
+        return [UNSEEN] if is_lease_refused(path) else []
 
 
 def _write_mode(pid: str, number: str) -> WriteMode:

@@ -1,1 +1,25 @@
-"""The code that talks to Linux directly: system calls, ioctls, /proc and /sys."""
+"""The code that talks to Linux directly: system calls, ioctls, /proc and /sys.
+
+No other module of a node uses ctypes or ioctl.
+
+    battery          whether this machine is unplugged
+    call_filter    * the seccomp filter of a sealed copy
+    file_calls       reflinks, generations of inodes, and leases
+    fuse             the messages of the FUSE protocol
+    heap             returning free memory to the kernel
+    inotify          noticing what happens to files
+    load             counters of the processor, memory, disk and network
+    mounts           where the mounted file systems come from
+    namespaces     * entering namespaces, and mounting a view in them
+    parent         * the program that starts each task's bash
+    process_memory * reading another process's memory
+    processes        finding, measuring and signalling the processes of tasks
+    rename_filter  * carrying out the renames that a view would refuse
+    resources        the cores and memory that this process may use
+    sigill_tracer  * the program that notices illegal instructions
+
+The modules marked * are sent to another process as source text. Of Leoronic's modules,
+they can import only those that are sent before them (see node/runs/sealing.py).
+
+An idle node does not load ctypes. The modules that it uses import that in a function.
+"""

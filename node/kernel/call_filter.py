@@ -11,7 +11,7 @@ import fcntl
 import os
 from typing import Iterable
 
-from node.kernel.rename_filter import ALLOW, NOTIFY
+from node.kernel.rename_filter import ALLOW, ANSWER, NOTIFY, SEND
 
 # These concern the calling process, or descriptors that it was allowed to open.
 HARMLESS = """
@@ -74,6 +74,7 @@ HARMLESS_WITH = [
 ]
 FOREIGN_ACTION, MASKED_EQUAL = 2, 7  # from seccomp.h
 FILTER_BYTES_MAX = 8 * 4096
+SET_FLAGS, ON_SAME_CORE = 0x40082104, 1  # since Linux 6.6
 
 
 class _ArgumentTest(ctypes.Structure):
@@ -128,3 +129,13 @@ class CallFilter:
             name = self._library.seccomp_syscall_resolve_num_arch(0, number)
             self._names[number] = name.decode() if name else str(number)
         return self._names[number]
+
+
+def answer_on_same_core(listener: int) -> None:
+    """Wake a listener on the core of each held call, for speed. Raises OSError."""
+    fcntl.ioctl(listener, SET_FLAGS, ON_SAME_CORE)
+
+
+def let_proceed(listener: int, number: int) -> None:
+    """Have the kernel carry out the held call with this number. Raises OSError."""
+    fcntl.ioctl(listener, SEND, ANSWER.pack(number, 0, 0, 1))

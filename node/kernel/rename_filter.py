@@ -99,6 +99,16 @@ def listen(instructions: bytes = b"") -> int:
     raise OSError(number, "no seccomp listener can be created")
 
 
+def check_still_waiting(listener: int, number: int) -> None:
+    """Raise OSError unless the held call with this number still awaits its answer."""
+    fcntl.ioctl(listener, IS_VALID, struct.pack("=Q", number))
+
+
+def as_c_int(word: int) -> int:
+    """Return the value of a system call's argument that has the C type int."""
+    return ctypes.c_int(word).value
+
+
 def _give_up_privileges() -> None:
     """In a user namespace, this thread could ignore the modes of the user's files."""
     if os.geteuid():
@@ -322,7 +332,7 @@ class Renamer:
 
     def _resolve(self, pid: int, words: tuple[int, ...], names: list[Name]) -> None:
         """Add the source and the destination, as a process sees them."""
-        starts = (ctypes.c_int(each).value for each in words[0:4:2])
+        starts = (as_c_int(each) for each in words[0:4:2])
         links = ["cwd" if each == AT_FDCWD else f"fd/{each}" for each in starts]
         fds = [os.open(f"/proc/{pid}/mem", os.O_RDONLY)]
         try:
@@ -373,7 +383,7 @@ class Renamer:
 
     def _move(self, number: int, old: Name, new: Name, is_apart: bool) -> int:
         def may_take(status: os.stat_result) -> bool:
-            fcntl.ioctl(self._fd, IS_VALID, struct.pack("=Q", number))  # still waiting
+            check_still_waiting(self._fd, number)
             return old.device in self._devices or status.st_ctime_ns >= self._since_ns
 
         if os.path.lexists(new.path) and os.path.samestat(

@@ -19,6 +19,7 @@ PATHS = (
     "node/workspace/cache_names.py",
     "node/view/places.py",
     "node/kernel/call_filter.py",
+    "node/kernel/process_memory.py",
     "node/view/seal/path_rules.py",
     "node/view/seal/call_rules.py",
     "node/view/seal/seal_listener.py",

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 from contextlib import suppress
 from functools import partial
@@ -11,9 +10,9 @@ from typing import Callable, Iterable
 
 from node.contents.content_store import ContentStore
 from node.contents.filesystem import write_all
+from node.kernel.file_calls import reflink
 from records.needs import File
 
-FICLONE = 0x40049409  # the ioctl that makes a reflink; fcntl names it since 3.12
 COPY_BYTES = 4 << 20  # between two looks at whether the run was stopped
 CANNOT_SENDFILE = (errno.EINVAL, errno.ENOSYS)  # on some FUSE file systems
 
@@ -26,7 +25,7 @@ def copy_content(
         if os.fstat(stored.fileno()).st_size != file.size:
             raise ValueError(f"the stored copy of {file.name} is damaged")
         with suppress(OSError):
-            fcntl.ioctl(fd, FICLONE, stored.fileno())
+            reflink(stored.fileno(), fd)
             return
         try:
             while not is_cancelled():

@@ -6,24 +6,12 @@ Such file systems give each use of a number a *generation*. All of this may bloc
 
 from __future__ import annotations
 
-import fcntl
 import os
-import struct
 from contextlib import suppress
 from functools import lru_cache
 
 from node.contents.manifest import InodeFate
-
-LONG_BYTES = struct.calcsize("l")
-FS_IOC_GETVERSION = 0x80007601 | LONG_BYTES << 16
-
-
-def generation_of(fd: int) -> bytes:
-    """Return the generation of an open file, or b'' if its file system tells none."""
-    try:
-        return fcntl.ioctl(fd, FS_IOC_GETVERSION, bytes(LONG_BYTES)).rstrip(b"\0")
-    except OSError:
-        return b""
+from node.kernel.file_calls import generation_of
 
 
 def compare_inode(

@@ -38,10 +38,10 @@ from node.contents.manifest import (
     open_source,
     read_inline,
 )
+from node.kernel.file_calls import generation_of
 from node.workspace.changes import Baseline, Changes, Comparison, PlacedEntry
 from node.workspace.copying import copy_content, write_pieces
 from node.workspace.dummy_files import DummyFiles
-from node.workspace.inodes import generation_of
 from node.workspace.layout import Layout
 from node.workspace.link_replacements import LinkReplacements
 from node.workspace.turns import MANY_PATHS, in_turn

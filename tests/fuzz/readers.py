@@ -47,6 +47,7 @@ from node.contents.manifest import PATH_BYTES_MAX
 from node.contents.protected import Protected
 from node.delivery.tar_reader import SENT, Unpacker
 from node.errors import Misuse
+from node.kernel import fuse
 from node.links import beacons
 from node.software import probing
 from node.text import TextError
@@ -55,7 +56,6 @@ from node.transfer import blocks
 from node.view.caller import file_service, indexing
 from node.view.caller.file_source import FileSource, SourceSite
 from node.view.caller.kept_versions import FetchNotes, KeptVersions
-from node.view.server import fuse
 from node.view.view_frames import split_message
 from records.checks import canonical, mapping
 from tests.fuzz.mutations import changed, mangled, words

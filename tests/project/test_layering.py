@@ -104,7 +104,7 @@ CONNECTIONS = {
 # Outside the optional parts, only these modules may use these words in their code. They
 # store a feature, derive properties from it, or name it to the user. Others ask for a
 # property of records/submitter.py or records/node_properties.py.
-# The last two for borrowing have the words in other meanings.
+# The last three for borrowing have the words in other meanings.
 FEATURE_WORDS = {
     "is_pool|warm_worker": "records.submitter",
     "borrow|pilot|(?<![a-z])lease(?![a-z])": """
@@ -114,7 +114,8 @@ FEATURE_WORDS = {
         cluster.scheduling.way_choice commands.machines.config commands.verbs
         node.__init__ node.config.node_settings node.contents.confinement
         node.contents.protected node.links.services node.update.__init__
-        node.delivery.writers python.leoronic.inputs.credentials""",
+        node.delivery.writers node.kernel.file_calls
+        python.leoronic.inputs.credentials""",
     "diskless": """
         records.node_properties cluster.frames cluster.working.worker
         commands.following.progress commands.machines.nodes
@@ -394,3 +395,22 @@ def test_few_signatures_use_any():
     signatures = [ast.dump(f.args) + ast.dump(f.returns or f.args) for f in functions]
     loose = [signature for signature in signatures if "'Any'" in signature]
     assert len(loose) <= 0.04 * len(signatures)
+
+
+def test_only_the_kernel_folder_uses_ctypes_or_ioctl():
+    def calls_ioctl(name):
+        names = (
+            getattr(node, field, None)
+            for node in ast.walk(SOURCES[name])
+            for field in ("attr", "id", "name")
+        )
+        return "ioctl" in names
+
+    def imports_ctypes(name):
+        return any(x.partition(".")[0] == "ctypes" for x in imported(name))
+
+    # The pool's package travels to nodes by itself, so it cannot use node/kernel/.
+    names = [name for name in SOURCES if not name.startswith("python.")]
+    found = [name for name in names if imports_ctypes(name) or calls_ioctl(name)]
+    assert "node.kernel.file_calls" in found and "node.kernel.heap" in found
+    assert not [name for name in found if not name.startswith("node.kernel.")]

@@ -6,7 +6,7 @@ thread of the task's parent process. A call that would have an effect outside is
 *breach*. It is never answered, so the task cannot ignore the refusal. The copy is then
 killed, and its original goes on.
 
-    call_filter      which calls pass at once
+    call_filter      which calls pass at once (in node/kernel/)
     call_rules       what each of the others does
     path_rules       which files a copy may change, and which it may see
     seal_listener    the thread, and the copy's temporary folders

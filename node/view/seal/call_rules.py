@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import ctypes
 import fcntl
 import os
 import socket
 import struct
 from typing import Callable, Sequence
 
-from node.kernel.rename_filter import AT_FDCWD, O_PATH, PATH_BYTES
+from node.kernel.process_memory import read_memory
+from node.kernel.rename_filter import AT_FDCWD, O_PATH, PATH_BYTES, as_c_int
 from node.view.seal.path_rules import SYSTEM, Breach, PathRules, Target, is_own_process
 
 F_SETOWN_EX, AT_SYMLINK_FOLLOW = 15, 0x400
@@ -17,11 +17,6 @@ ADDRESS_BYTES_MAX = 128
 # 32-bit x86 has one call for these, which takes their arguments from memory.
 SOCKET_CALLS = {1: "socket", 2: "bind", 3: "connect", 11: "sendto", 16: "sendmsg"}
 USES_NETWORK = "it uses the network"
-
-# A task makes thousands of calls, and this takes less time than opening /proc/PID/mem.
-_read_memory, _ONE = ctypes.CDLL(None).process_vm_readv, ctypes.c_ulong(1)
-_buffer, _Span = ctypes.create_string_buffer(PATH_BYTES), ctypes.c_size_t * 2
-_ours, _theirs = _Span(ctypes.addressof(_buffer), PATH_BYTES), _Span()
 
 
 class HeldCall:
@@ -40,17 +35,13 @@ class HeldCall:
 
     def number(self, at: int) -> int:
         """Return an argument of the type int."""
-        return ctypes.c_int(self.words[at]).value
+        return as_c_int(self.words[at])
 
     def memory(self, at: int, size: int) -> bytes:
         """Return up to so many of the bytes to which an argument points."""
         if not self.words[at]:
             return b""
-        _theirs[0], _theirs[1] = self.words[at], size
-        count = _read_memory(self.pid, _ours, _ONE, _theirs, _ONE, None)
-        if count < 0:
-            raise OSError("its memory cannot be read")
-        return _buffer.raw[:count]
+        return read_memory(self.pid, self.words[at], size)
 
     def text(self, at: int) -> str:
         """Return a string."""

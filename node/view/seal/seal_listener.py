@@ -8,22 +8,18 @@ be killed at any moment, and a half-written cache could give later tasks wrong r
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
-import struct
 import threading
 from contextlib import suppress
 from typing import Callable, Iterator
 
-from node.kernel.call_filter import CallFilter
+from node.kernel.call_filter import CallFilter, answer_on_same_core, let_proceed
 from node.kernel.namespaces import MS_RDONLY, call, overlay
 from node.kernel.rename_filter import (
-    ANSWER,
-    IS_VALID,
     O_PATH,
-    SEND,
     Renamer,
+    check_still_waiting,
     listen,
     remove,
 )
@@ -38,7 +34,6 @@ from node.view.places import (
 from node.view.seal.call_rules import HeldCall
 from node.view.seal.path_rules import Breach, PathRules, SealPlan
 
-SET_FLAGS, ON_SAME_CORE = 0x40082104, 1  # since Linux 6.6; it makes answers quicker
 DISK_LOOK_S = 0.1
 DISK_RESERVE_BYTES, DISK_RESERVE_SHARE = 256 << 20, 0.1  # The smaller one applies.
 
@@ -148,7 +143,7 @@ class Seal(Renamer):
     def _settle_in(self) -> bool:
         self._has_begun.wait()
         with suppress(OSError):
-            fcntl.ioctl(self._fd, SET_FLAGS, ON_SAME_CORE)
+            answer_on_same_core(self._fd)
         if not self._has_own_root:
             self._drop("breach", "its files cannot be examined")
             return False
@@ -170,11 +165,11 @@ class Seal(Renamer):
         except Breach as breach:
             self._drop("breach", str(breach))
         except Exception:  # Whatever it is, the call must not proceed.
-            fcntl.ioctl(self._fd, IS_VALID, struct.pack("=Q", number))
+            check_still_waiting(self._fd, number)
             self._drop("breach", f"its system call {name} could not be examined")
         if self._is_over.is_set():
             return
         if name.startswith("rename"):
             super()._answer(number, pid, call, kind, *words)
         else:
-            fcntl.ioctl(self._fd, SEND, ANSWER.pack(number, 0, 0, 1))
+            let_proceed(self._fd, number)

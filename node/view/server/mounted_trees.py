@@ -24,7 +24,8 @@ from typing import Callable, Collection, Iterable
 
 from leoronic.inputs.credentials import is_at_or_below
 from node.contents.manifest import may_be_program
-from node.kernel import namespaces
+from node.kernel import fuse, namespaces
+from node.kernel.fuse import KernelRequest, Opcode
 from node.software.elf import architecture_in
 from node.view import places
 from node.view.caller import privileged
@@ -39,8 +40,6 @@ from node.view.entries import (
     Denied,
     FileRow,
 )
-from node.view.server import fuse
-from node.view.server.fuse import KernelRequest, Opcode
 from node.view.server.mirror import Mirror, Unanswered
 from records.compat import NamedTuple
 

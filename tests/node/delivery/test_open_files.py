@@ -35,7 +35,7 @@ def disk(request):
 def machine(tmp_path, monkeypatch, disk):
     if disk != "local":
         answer = True if disk == "server" else None
-        monkeypatch.setattr(writers, "_is_lease_refused", lambda _: answer)
+        monkeypatch.setattr(writers, "is_lease_refused", lambda _: answer)
         monkeypatch.setattr(
             writers.ProcessSurvey, "is_on_server", lambda *_: bool(answer)
         )

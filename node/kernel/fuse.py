@@ -12,8 +12,7 @@ import time
 from enum import IntEnum
 from typing import Sequence
 
-from node.view.entries import FileRow
-from records.compat import NamedTuple
+from records.compat import NamedTuple, Protocol
 
 HEADER = struct.Struct("=IIQQIII4x")  # length, opcode, unique, node, uid, gid, pid
 REPLY_HEADER = struct.Struct("=IiQ")
@@ -44,6 +43,25 @@ class Opcode(IntEnum):
     INTERRUPT = 36
     IOCTL = 39
     BATCH_FORGET = 42
+
+
+class FileAttributes(Protocol):
+    """What the kernel is told about a file, directory or link."""
+
+    @property
+    def mode(self) -> int: ...
+    @property
+    def size(self) -> int: ...
+    @property
+    def modified_ns(self) -> int: ...
+    @property
+    def changed_ns(self) -> int: ...
+    @property
+    def inode(self) -> int: ...
+    @property
+    def target(self) -> str: ...
+    @property
+    def is_file(self) -> bool: ...
 
 
 class KernelRequest(NamedTuple):
@@ -125,7 +143,7 @@ def disk_status() -> bytes:
     return struct.pack("=40x3I28x", PAGE_BYTES, 255, PAGE_BYTES)
 
 
-def _attributes(row: FileRow, owner: tuple[int, int]) -> bytes:
+def _attributes(row: FileAttributes, owner: tuple[int, int]) -> bytes:
     times = time.time_ns(), row.modified_ns, row.changed_ns
     seconds, nanoseconds = zip(*(divmod(each, 10**9) for each in times))
     sectors = 0 if row.target and not row.is_file else -(-row.size // PAGE_BYTES) * 8
@@ -133,18 +151,18 @@ def _attributes(row: FileRow, owner: tuple[int, int]) -> bytes:
     return ATTRIBUTES.pack(*head, row.mode, 1, *owner, 0, PAGE_BYTES, 0)
 
 
-def status(row: FileRow, owner: tuple[int, int]) -> bytes:
+def status(row: FileAttributes, owner: tuple[int, int]) -> bytes:
     """Return the body of the answer to GETATTR."""
     return struct.pack("=Q8x", FOREVER_S) + _attributes(row, owner)
 
 
-def entry(node: int, row: FileRow | None, owner: tuple[int, int]) -> bytes:
+def entry(node: int, row: FileAttributes | None, owner: tuple[int, int]) -> bytes:
     """Return the body of the answer to LOOKUP. The kernel remembers an absence too."""
     head = struct.pack("=4Q8x", node, 0, FOREVER_S, FOREVER_S)
     return head + (bytes(ATTRIBUTES.size) if row is None else _attributes(row, owner))
 
 
-def names(rows: Sequence[tuple[str, FileRow]], offset: int, size: int) -> bytes:
+def names(rows: Sequence[tuple[str, FileAttributes]], offset: int, size: int) -> bytes:
     """Return the body of the answer to READDIR, for the rows from that offset on."""
     body = bytearray()
     for index, (text, row) in enumerate(rows, offset):
