@@ -1,17 +1,20 @@
 """Running tasks on this machine, from their inputs to their results.
 
-The sandbox decides nothing about tasks. It answers each `start` with the executor's
-`on_refused` or the owner's `on_run_ended`, and each `check` with `on_found`. Whatever
-may hang (the state directory, the working directory, a folder on the PATH) is touched
-only in threads.
+The sandbox decides nothing about tasks. It answers each `start` with its RunListener's
+`on_refused` or `on_unstarted`, or with its host's `on_run_ended`. It answers each
+`check` with `on_found`. Whatever may hang (the state directory, the working directory,
+a folder on the PATH) is touched only in threads.
 
 `Sandbox._carry_out` leads each run through one sequence: prepare, start, watch, collect
 and judge. node/runs/ explains those steps, and has the ways in which a run gets its
 files. They use the parts in node/running/:
 
-    disks        says whether the disks work and how much room there is
-    supervisor   starts, stops, pauses and measures the task's processes
-    output       captures what the task prints
+    disks            says whether the disks work and how much room there is
+    supervisor       starts, stops, pauses and measures the task's processes
+    output_capture   captures what the task prints
+
+The runs of a range are granted together and run one after the other. A batch is as many
+of them as a slot gets in one request. A single run is a range and a batch of one.
 
 node/software/missing_programs.py adds the submitter's variables, and notices missing
 programs.
@@ -94,7 +97,7 @@ class SandboxHost(Protocol):
 
 
 class Sandbox:
-    """All runs of one node."""
+    """Carries out all the runs that one node is granted."""
 
     def __init__(
         self,
@@ -107,10 +110,10 @@ class Sandbox:
     ) -> None:
         self._loop = loop
         self._config = config
-        self._executor = executor
+        self._listener = executor
         self._store = store
         self._workspaces = workspaces
-        self._owner = owner
+        self._host = owner
         self.has_file = workspaces.has_file
         self.may_place = workspaces.may_place
         self._folder = os.path.join(config.home, "runs")
@@ -129,17 +132,23 @@ class Sandbox:
         self.disks = DiskWatch(
             loop, config.directory, self._folder, store, self._on_trouble
         )
-        self._guard: StorageGuard | None = None
+        self._storage_guard: StorageGuard | None = None
         if has_little_storage(executor.offer):
-            self._guard = StorageGuard(loop, config.directory, lambda: bool(self.runs))
+            self._storage_guard = StorageGuard(
+                loop, config.directory, lambda: bool(self.runs)
+            )
         self._judge = Judge(
-            loop, executor.killed, self.program_detector, self.disks, self._guard
+            loop,
+            executor.killed,
+            self.program_detector,
+            self.disks,
+            self._storage_guard,
         )
         self._finder = loop.thread()
         self._writer = loop.thread()
         os.makedirs(self._folder, 0o700, exist_ok=True)
         self._writer.do(partial(self._remove_outputs, os.listdir(self._folder)))
-        # The control file outlives only a node that was killed; it ends with its pid.
+        # Only a killed node leaves its control file. The third word is its pid.
         for pid in read_kernel_file(os.path.join(config.home, "control")).split()[2:3]:
             if pid.isdigit() and not os.path.exists(b"/proc/" + pid):
                 self.supervisor.kill_tasks_of(int(pid))
@@ -168,7 +177,7 @@ class Sandbox:
         latest = self.disks.latest
         memory = latest.free_memory if self._config.memory is None else None
         disk = 0 if self.disks.trouble else latest.free_disk
-        self._executor.on_found(held, memory, disk)
+        self._listener.on_found(held, memory, disk)
 
     async def _holding(self, wanted: Iterable[Condition]) -> set[Condition]:
         """Return the `worker:` conditions that hold; a slow one does not."""
@@ -183,7 +192,7 @@ class Sandbox:
 
     def _holds(self, condition: Condition) -> bool:
         try:
-            return conditions.holds(condition, self._executor.offer, self)
+            return conditions.holds(condition, self._listener.offer, self)
         except (OSError, ValueError):  # No file can have such a name.
             return False
 
@@ -192,7 +201,7 @@ class Sandbox:
         return which(name, self._environ) != ""
 
     def _on_trouble(self, trouble: str) -> None:
-        self._executor.on_disk(trouble, "work")
+        self._listener.on_disk(trouble, "work")
         if trouble:
             self._refuse_all(trouble)
 
@@ -223,7 +232,7 @@ class Sandbox:
         run.units = units or {}
         known = self._ranges.get(key)
         if known is not None and not known.is_open:
-            self._executor.on_unstarted(run_key)
+            self._listener.on_unstarted(run_key)
         elif known is not None:
             known.waiting.append(run)
         else:
@@ -235,23 +244,24 @@ class Sandbox:
                 self._begin(new)
 
     def _begin(self, runs: LocalRange) -> None:
-        runs.activity = spawn(self._take_turns(runs))
+        runs.activity = spawn(self._run_range(runs))
 
     def kill(self, run_key: str, cause: str, grace_s: float) -> None:
         """End a run, as the effect Kill says. That closes its range."""
         for each in list(self._ranges.values()):
             batch = each.batch
             launched = [batch.run, *batch.followers] if batch else []
-            for run in [r for r in (*launched, *each.waiting) if r.key == run_key]:
+            named = [run for run in (*launched, *each.waiting) if run.key == run_key]
+            for run in named:
                 run.stop = cause, grace_s
                 self._close(each)
                 if batch is not None and not batch.followers:
-                    _obey(batch)
+                    _stop_if_asked(batch)
         if not grace_s:  # It must be frozen before anyone hears that it has lost.
             self.supervisor.press()
 
     def on_call_from(self, root: str) -> None:
-        """Let no sibling follow the task that has used a `view_root`."""
+        """Close the range of the task that has called this node from a `view_root`."""
         thread = processes.read_process(int(root.split("/")[2]))
         for batch in list(self.runs.values()):
             if thread is not None and batch.watch.parent_pid == thread.session:
@@ -300,7 +310,7 @@ class Sandbox:
 
     # --- ranges -----------------------------------------------------------------------
 
-    async def _take_turns(self, runs: LocalRange) -> None:
+    async def _run_range(self, runs: LocalRange) -> None:
         """Carry out the runs of a range, batch by batch."""
         runs.waiting.sort(key=lambda run: run_order(run.key))  # as they were granted
         on_late = partial(self._close, runs)
@@ -329,11 +339,14 @@ class Sandbox:
         if batch is not None and batch.followers and batch.execution is not None:
             batch.execution.slot.cut()  # The last run must be known first.
             return
-        (held, runs.held), (waiting, runs.waiting) = (runs.held, []), (runs.waiting, [])
+        held = runs.held
+        waiting = runs.waiting
+        runs.held = []
+        runs.waiting = []
         for ended, small in held:
-            self._owner.on_run_ended(ended, small)
+            self._host.on_run_ended(ended, small)
         for run in waiting:
-            self._executor.on_unstarted(run.key)
+            self._listener.on_unstarted(run.key)
         if batch is not None and was_open:  # Its last run is to be announced.
             self._loop.timers[batch.changed.set] = 0.0
 
@@ -349,7 +362,7 @@ class Sandbox:
             await self._watch(batch, execution)
             refusal = execution.refusal
             if execution.exit and batch.run.record.needs.allows_copies:
-                self._executor.failed.add(batch.run.key)
+                self._listener.failed.add(batch.run.key)
         except (OSError, ValueError) as error:
             refusal = describe(error) or "it was stopped"
         finally:
@@ -366,7 +379,7 @@ class Sandbox:
             self.disks.expire()
             batch.way.discard()
             batch.range.is_open = False
-            self._executor.on_refused(batch.run.key, describe(refusal))
+            self._listener.on_refused(batch.run.key, describe(refusal))
 
     async def _prepare(self, batch: RunBatch, slots: list[Slot]) -> PreparedRun:
         """Put the inputs in place, and a slot that suits them into `slots`."""
@@ -375,20 +388,20 @@ class Sandbox:
         slots.append(self.supervisor.reserve())  # A new one starts meanwhile.
         if record.needs.disk:
             await self.disks.refresh()
-            node = str(self._executor.offer["lasting_id"])
+            node = str(self._listener.offer["lasting_id"])
             await self.disks.make_room(disk_of_run(record, batch.run.key, node))
         task = await batch.way.prepare()
         binding = task.view.binding if task.view else UNBOUND
-        is_watched = await self.program_detector.needs_sigill_detector(
+        is_traced = await self.program_detector.needs_sigill_detector(
             batch.watch, record.needs, task
         )
-        if not slots[0].suits(binding, is_watched):
-            slots.append(self.supervisor.reserve(binding, is_watched))
+        if not slots[0].suits(binding, is_traced):
+            slots.append(self.supervisor.reserve(binding, is_traced))
             self.supervisor.release(slots.pop(0))
         batch.watch.parent_pid = slots[0].pid
         task = await self.program_detector.equip(batch.watch, record.needs, task)
         await slots[0].ready
-        if is_watched:
+        if is_traced:
             level = level_of(system.processor_features())
             if not await self.supervisor.watch(slots[0], level, batch.watch):
                 await self.program_detector.do_without_sigill_detector(
@@ -424,12 +437,12 @@ class Sandbox:
             "OMP_NUM_THREADS": str(needs.cores),
             **task.variables,
             **variables_for(run.units, self._environ),
-            "LEORONIC_NODE": self._owner.shown_name(),
+            "LEORONIC_NODE": self._host.shown_name(),
             "LEORONIC_CORES": str(needs.cores),
             "LEORONIC_MEMORY": str(needs.memory),
             "LEORONIC_STORAGE": str(needs.storage),
         }
-        if batch.watch.void:  # It is void already, so only the formalities are needed.
+        if batch.watch.void:  # The run is void already, so its command is skipped.
             task = PreparedRun("/", "false")
         # With other programs than its caller's, each run is examined by the detector.
         count = 0 if batch.watch.setting.catalog else len(task.followers)
@@ -440,28 +453,32 @@ class Sandbox:
         own = list(map(_variables_of, (run, *followers)))
         if followers:
             slot.launch_batch(task, own, run.capture.is_merged)
-            batch.followers, waiting[:count] = followers, []
+            batch.followers = followers
+            del waiting[:count]
         else:
             run.capture.connect(partial(slot.launch, task, own))
         batch.execution = self.supervisor.execute(slot, batch.changed.set)
         fetched_s = batch.way.fetching_s()
         batch.execution.fetching_s = lambda: batch.way.fetching_s() - fetched_s
         self._set_memory_rules(batch.execution, run.record)
-        if self._guard is not None:
-            self._guard.look()
+        if self._storage_guard is not None:
+            self._storage_guard.look()
         if needs.has_workspace:  # Its files are collected as soon as it is gone.
             batch.execution.linger_s = LINGER_S
         return batch.execution
 
     def _set_memory_rules(self, execution: Execution, record: Record) -> None:
-        """Another machine's task is repeated if it runs out of memory here."""
+        """Set when a task counts as out of memory, and whether it may use swap space.
+
+        Another machine's task is repeated if it runs out of memory here.
+        """
         submitter = record.needs.submitter
         latest = self.disks.latest
         execution.oom_kills = latest.oom_kills
         if execution.slot.binding.is_sealed:
             execution.large_bytes = 0
             execution.may_swap = False
-        if submitter and submitter.node != self._executor.offer["lasting_id"]:
+        if submitter and submitter.node != self._listener.offer["lasting_id"]:
             execution.large_bytes = LARGE_SHARE * latest.memory
             may_move = record.may_move_for_memory() and not submitter.is_for_one_machine
             execution.may_swap = not may_move
@@ -478,7 +495,7 @@ class Sandbox:
             self.supervisor.limit(execution, run.record.needs.timeout)
         while not execution.is_gone:
             if not batch.range.is_open and not is_announced:
-                self._executor.on_started(run.key, execution.at)
+                self._listener.on_started(run.key, execution.at)
                 self.supervisor.sample_soon()
                 await self._judge.conclude(batch, None)
                 is_announced = True
@@ -491,17 +508,18 @@ class Sandbox:
         await run.capture.read()
 
     async def _await_last(self, batch: RunBatch, execution: Execution) -> None:
+        """Wait until a batch reaches its last run, and make that the current one."""
         while execution.pipes is None and not execution.is_gone:
             await batch.changed.wait()
         del self.runs[batch.run.key]
         batch.take_last(execution)
         self.runs[batch.run.key] = batch
         if execution.pipes is None and not (execution.refusal or execution.mount_error):
-            self._executor.killed.setdefault(batch.run.key, PARENT_LOST)  # with output
+            self._listener.killed.setdefault(batch.run.key, PARENT_LOST)  # with output
             batch.range.is_open = False
         if not batch.range.is_open:
             self._close(batch.range)
-        _obey(batch)
+        _stop_if_asked(batch)
 
     async def _wait_for_output(
         self, batch: RunBatch, execution: Execution, received: int
@@ -521,8 +539,8 @@ class Sandbox:
             self._loop.unwatch(fd)
 
 
-def _obey(batch: RunBatch) -> None:
-    """Stop a batch's current run, if there is an order to."""
+def _stop_if_asked(batch: RunBatch) -> None:
+    """Stop a batch's current run, if `Sandbox.kill` has asked for that."""
     if batch.run.stop is None:
         return
     cause, grace_s = batch.run.stop

@@ -14,7 +14,7 @@ READ_BYTES = 1 << 16
 
 
 class Inotify:
-    """Some watched paths. Creating one raises OSError where that is impossible."""
+    """An inotify instance with its watches. Creating one may raise OSError."""
 
     def __init__(self) -> None:
         try:

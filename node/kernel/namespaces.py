@@ -62,7 +62,7 @@ def make_namespaces(ids: tuple[int, int] | None) -> None:
 
 
 def _mount_overlay(options: str, paths: tuple[str, ...], point: str) -> None:
-    """Descriptors stand for the paths in the options, since they may contain commas."""
+    """Mount an overlay. Descriptors stand for the paths, which may contain commas."""
     fds = [os.open(path, O_PATH) for path in paths]
     options = options.format(*(f"/proc/self/fd/{fd}" for fd in fds))
     try:
@@ -163,9 +163,8 @@ def _take_steps(steps: list[list[str]], held: list[int]) -> None:
             except OSError:
                 if not lent:
                     raise
-                _empty(
-                    paths[2]
-                )  # Lent files on a stacked file system are one too deep.
+                # On a stacked file system, the layer of lent files is one too many.
+                _empty(paths[2])
                 overlay(*paths)
             lent = []
         elif verb == "lend":
@@ -177,14 +176,14 @@ def _take_steps(steps: list[list[str]], held: list[int]) -> None:
 
 
 class ViewClient:
-    """This process as a user of the view's server with some pid, from now on.
+    """Lets this process enter the views of the server that has a given pid.
 
-    It must have no other thread yet, and can never leave the server's user namespace.
+    The process must have one thread. It joins the server's user namespace for good.
     """
 
     def __init__(self, server: int) -> None:
         self._server = server
-        self._is_visiting = False
+        self._is_in_view = False
         self._root = ""  # of the thread that is in a view
         self._entered = threading.Lock()
         self._left = threading.Lock()
@@ -217,7 +216,7 @@ class ViewClient:
         """
         errors: list[Exception] = []
 
-        def visit() -> None:
+        def enter() -> None:
             held: list[int] = []
             try:
                 thread = os.readlink("/proc/thread-self").rpartition("/")[2]
@@ -237,10 +236,10 @@ class ViewClient:
                 os.close(fd)
 
         try:
-            threading.Thread(target=visit, daemon=True).start()
+            threading.Thread(target=enter, daemon=True).start()
         except RuntimeError:
             raise BlockingIOError("no thread can be started") from None
-        self._is_visiting = True
+        self._is_in_view = True
         self._entered.acquire()
         if errors:
             self.leave()
@@ -251,11 +250,11 @@ class ViewClient:
 
         The kernel does that after the point at which a thread can be joined.
         """
-        if self._is_visiting:
+        if self._is_in_view:
             self._left.release()
-        while self._is_visiting:
+        while self._is_in_view:
             time.sleep(LEAVING_S)
-            self._is_visiting = os.path.lexists(self._root)
+            self._is_in_view = os.path.lexists(self._root)
 
 
 _WITH_TWO_PATHS = {

@@ -261,7 +261,7 @@ def children() -> list[int]:
 
 
 class Parent:
-    """Runs one task after another."""
+    """Runs the tasks that the node requests, one after another."""
 
     def __init__(self, bash: str, mark: int, umask: int) -> None:
         self._bash = bash
@@ -270,17 +270,16 @@ class Parent:
         self._node = socket.socket(fileno=0)
         self._environ = original_environ()
         self._is_reaper = prctl(PR_SET_CHILD_SUBREAPER, 1)
-        prctl(
-            PR_SET_PTRACER, os.getppid()
-        )  # Ubuntu would refuse the node's SIGILL detector.
+        # Without this, Ubuntu would not let the node's SIGILL tracer attach.
+        prctl(PR_SET_PTRACER, os.getppid())
         self._signals = catch_signals()
         self._shell = 0  # the pid of the task's bash, until that has ended
-        self._client: ViewEntrance | None = None  # from its first task in a view on
-        self._renamer: ViewRenamer | None = None  # likewise
-        self._make_cleaner: Callable[..., ViewUndoer] | None = None
+        self._client: ViewEntrance | None = None  # set by the first task in a view
+        self._renamer: ViewRenamer | None = None  # set when a task first needs it
+        self._make_undoer: Callable[..., ViewUndoer] | None = None
         self._status: int | None = None  # of the bash, until that is reported
-        self._programs: dict[bytes, str] = {}  # where they are, in the batch's view
-        self._noted: list[int] = []  # signals, likewise
+        self._programs: dict[bytes, str] = {}  # name -> path, in the batch's view
+        self._unreported: list[int] = []  # the numbers of received signals
         self._cpu_s = 0.0
         self._peak_bytes = 0
 
@@ -308,7 +307,8 @@ class Parent:
         fds = list(memoryview(rights[0][2]).cast("i"))
         for fd in fds:
             os.set_inheritable(fd, False)
-        (size,), request = LENGTH.unpack(head), b""
+        (size,) = LENGTH.unpack(head)
+        request = b""
         while len(request) < size:
             piece = self._node.recv(size - len(request))
             if not piece:
@@ -363,7 +363,7 @@ class Parent:
         except (FileNotFoundError, NotADirectoryError):
             if self._client is None:
                 raise
-            self._shell = spawn("/bin/bash", argv, environ, fds)  # on the caller's
+            self._shell = spawn("/bin/bash", argv, environ, fds)  # the caller's
 
     def _spawn_plain(self, argv: list[bytes], environ: Environ, fds: list[int]) -> bool:
         """Start a program without bash. If that fails, bash will say why."""
@@ -385,27 +385,28 @@ class Parent:
         batch: tuple[object, ...] | None,
     ) -> None:
         """Start bash in a view, or report that the view cannot be entered."""
-        (entering, renaming), server, scratch, steps, overlays, sealing = view
-        cleaner: ViewUndoer | None = None
+        sources, server, scratch, steps, overlays, sealing = view
+        client_source, renamer_source = sources
+        undoer: ViewUndoer | None = None
 
         def start(root: str) -> None:
             environ[b"LEORONIC_VIEW_ROOT"] = root.encode()
             if self._renamer is not None:
                 self._renamer.begin(overlays)
-            if batch is None or cleaner is None:
+            if batch is None or undoer is None:
                 self._spawn(tasks[0], environ, fds)
             else:
-                self._take_turns(tasks, environ, fds, cleaner, not batch[0])
+                self._run_batch(tasks, environ, fds, undoer, not batch[0])
 
         try:
-            client = self._client_of(server, entering)
+            client = self._client_of(server, client_source)
             if sealing:
                 self._seal(sealing, environ)
             elif overlays and self._renamer is None:
                 renamers: dict[str, Callable[[], ViewRenamer]] = {}
-                exec(renaming, renamers)
+                exec(renamer_source, renamers)
                 self._renamer = renamers["Renamer"]()
-            cleaner = self._cleaner_for(*batch[1:]) if batch else None
+            undoer = self._undoer_for(*batch[1:]) if batch else None
             client.start(scratch, steps, directory, start)
         except BlockingIOError:  # The user's processes are used up.
             raise
@@ -414,15 +415,15 @@ class Parent:
             why = "unmounted " + " ".join(str(error).split())
             self._reply([why, "exited %d 0 0" % UNMOUNTED_STATUS, "gone 0 0"])
         finally:
-            if cleaner is not None:
-                cleaner.close()
+            if undoer is not None:
+                undoer.close()
 
-    def _client_of(self, server: int, entering: str) -> ViewEntrance:
+    def _client_of(self, server: int, client_source: str) -> ViewEntrance:
         if self._client is None:
-            if sys.version_info < (3, 8):  # for `spawn`, which cannot in a view
+            if sys.version_info < (3, 8):  # `spawn` cannot import it in a view.
                 import subprocess  # noqa: F401
             clients: dict[str, Callable[[int], ViewEntrance]] = {}
-            exec(entering, clients)
+            exec(client_source, clients)
             self._client = clients["ViewClient"](server)
         return self._client
 
@@ -436,43 +437,46 @@ class Parent:
         environ.update(seal.variables)
         self._renamer = seal
 
-    def _cleaner_for(self, source: object, *paths: object) -> ViewUndoer:
-        if self._make_cleaner is None:
+    def _undoer_for(self, source: object, *paths: object) -> ViewUndoer:
+        if self._make_undoer is None:
             undoing: dict[str, Callable[..., ViewUndoer]] = {}
             exec(str(source), undoing)
-            self._make_cleaner = undoing["WriteUndoer"]
-        return self._make_cleaner(*paths)
+            self._make_undoer = undoing["WriteUndoer"]
+        return self._make_undoer(*paths)
 
     # --- batches ----------------------------------------------------------------------
 
-    def _take_turns(
+    def _run_batch(
         self,
         tasks: Tasks,
         environ: Environ,
         fds: list[int],
-        view: ViewUndoer,
+        undoer: ViewUndoer,
         is_apart: bool,
     ) -> None:
         """In the view: run tasks until one is the last, and hand that one over.
 
         Unless `is_apart`, stderr goes into stdout.
         """
-        view.begin()
+        undoer.begin()
         self._programs = {}
-        (stdin, leash, _), printed = fds, 0
+        stdin, leash, _ = fds
+        printed = 0
         for number, task in enumerate(tasks):
             pipes = [*os.pipe(), *os.pipe()]
             readers = pipes[::2]
             writers = pipes[1::2]
             try:
-                at, began = time.time(), time.clock_gettime(CLOCK_BOOTTIME)
-                self._spawn(task, environ, [stdin, writers[0], writers[is_apart]])
+                at = time.time()
+                began = time.clock_gettime(CLOCK_BOOTTIME)
+                stderr = writers[1] if is_apart else writers[0]
+                self._spawn(task, environ, [stdin, writers[0], stderr])
                 is_quick = number + 1 < len(tasks) and self._ends_well(leash, writers)
                 took_s = time.clock_gettime(CLOCK_BOOTTIME) - began
                 sizes = list(map(_bytes_in, readers)) if is_quick else [0]
                 printed += sum(sizes)
                 is_quick &= max(sizes) <= QUICK_BYTES_MAX and printed < BATCH_BYTES_MAX
-                has_written = view.undo(f"left-{number}") if is_quick else None
+                has_written = undoer.undo(f"left-{number}") if is_quick else None
                 if has_written is None:
                     rights = socket.SOL_SOCKET, socket.SCM_RIGHTS
                     line = b"watch %r %r\n" % (at, began)
@@ -488,7 +492,7 @@ class Parent:
             self._reply([f"quick {usage} {at!r} {took_s:.4f} {folder} {out} {err}"])
 
     def _ends_well(self, leash: int, writers: list[int]) -> bool:
-        """Wait for a task of a batch to be gone, unless something unusual happens."""
+        """Wait for a batch's task to end; return False once it must be the last."""
         while True:
             ready = select.select([leash, self._signals], [], [], FULL_LOOK_S)[0]
             if not ready and select.select([], writers, [], 0)[1] == writers:
@@ -497,13 +501,10 @@ class Parent:
                 return False
             has_children = self._look()
             status = self._status
-            if self._noted or (status is not None and has_children):
+            if self._unreported or (status is not None and has_children):
                 return False
-            if (
-                self._renamer is not None
-                and self._renamer.has_news
-                and status is not None
-            ):
+            has_rename_news = self._renamer is not None and self._renamer.has_news
+            if has_rename_news and status is not None:
                 return False
             if status is not None:
                 is_plain = os.WIFEXITED(status) and status <= FAILED_STATUS_MAX
@@ -515,7 +516,7 @@ class Parent:
         """Report on the task until this process has no child left."""
         while True:
             has_children = self._look()
-            lines = ["signal %d" % number for number in self._noted[:1]]
+            lines = ["signal %d" % number for number in self._unreported[:1]]
             if self._renamer is not None and not has_children:
                 lines += self._renamer.end()
             if self._client is not None and not has_children:
@@ -526,7 +527,7 @@ class Parent:
             if self._is_reaper and not has_children:
                 lines.append("gone " + usage)
             self._status = None
-            self._noted = []
+            self._unreported = []
             self._reply(lines)
             if not has_children:
                 return
@@ -542,7 +543,7 @@ class Parent:
         if self._status is not None:  # It may have sent one just before it ended.
             signals += self._received_signals()
             has_children = has_children and self._reap()  # That took any SIGCHLD.
-        self._noted += [number for number in signals if number not in HARMLESS]
+        self._unreported += [number for number in signals if number not in HARMLESS]
         return has_children
 
     def _received_signals(self) -> bytes:
@@ -573,7 +574,7 @@ class Parent:
             self._renamer.end()
         self._shell = 0
         self._status = None
-        self._noted = []
+        self._unreported = []
 
     def _kill_everything(self) -> None:
         """Kill the children, then the orphans that this leaves, and so on."""

@@ -8,7 +8,7 @@ A process belongs to a task if any of these holds, so no single trick hides it:
    enforce. Processes inherit limits, and /proc shows them.
 
 Marks also work once the node and the parent processes are dead, for instance after
-`killall -9 python3`. Then the watcher, a small sh, kills whatever carries one.
+`killall -9 python3`. Then the *orphan killer*, a small sh, kills whatever carries one.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ MARK = re.compile(rb"file locks +(\d+)")
 PAGE_BYTES = resource.getpagesize()
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 
-# $0 is the node's pid. It waits for the end of its input, then kills. It gives up at
-# last, because a process that is stuck in a disk cannot be killed.
-WATCHER = r"""
+# $0 is the node's pid. The script waits for the end of its input, then kills. It gives
+# up after 100 rounds, because a process that is stuck in a disk cannot be killed.
+ORPHAN_KILLER = r"""
 trap '' HUP INT QUIT TERM PIPE
 read -r _
 tries=0
@@ -74,9 +74,9 @@ def spawn(
     return process.pid
 
 
-def start_watcher(node_pid: int | str, stdin: int, devnull: int) -> int:
+def start_orphan_killer(node_pid: int | str, stdin: int, devnull: int) -> int:
     """Start an sh that kills the tasks of a node once `stdin` ends; return its pid."""
-    argv = ["sh", "-c", WATCHER, str(node_pid)]
+    argv = ["sh", "-c", ORPHAN_KILLER, str(node_pid)]
     return spawn("sh", argv, os.environ, (stdin, devnull, devnull))
 
 
@@ -126,7 +126,7 @@ class Process(NamedTuple):
     cpu_s: float  # including the children that it has reaped
     resident_bytes: int
     mark: int  # 0: none, or not read
-    is_held: bool = False  # It is stopped for its monitor, perhaps only for a moment.
+    is_held: bool = False  # A tracer has stopped it, perhaps only for a moment.
 
 
 def read_process(pid: int, with_mark: bool = False) -> Process | None:

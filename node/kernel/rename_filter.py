@@ -63,7 +63,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class RenameRefused(Exception):
-    """The kernel's error is to stand."""
+    """A rename cannot be done safely by copying, so it fails with EXDEV."""
 
 
 def _filter() -> bytes:
@@ -110,7 +110,7 @@ def as_c_int(word: int) -> int:
 
 
 def _give_up_privileges() -> None:
-    """In a user namespace, this thread could ignore the modes of the user's files."""
+    """Drop the capabilities with which this thread could ignore the modes of files."""
     if os.geteuid():
         header = ctypes.create_string_buffer(struct.pack("Ii", CAPABILITIES_3, 0))
         _libc.capset(header, struct.pack("2I16x", CHROOT_AND_PTRACE, CHROOT_AND_PTRACE))
@@ -126,7 +126,7 @@ def _are_apart(first: str, second: str) -> bool:
 
 
 def _is_being_written(path: str) -> bool:
-    """The kernel grants a lease only on a file that nobody has open for writing."""
+    """Return whether a file is open for writing, in which case it gets no lease."""
     fd = os.open(path, os.O_RDONLY)
     try:
         fcntl.fcntl(fd, fcntl.F_SETSIG, signal.SIGURG)  # which the parent ignores
@@ -148,9 +148,13 @@ def _places_in_use(pid: int) -> set[str]:
             fds = [f"fd/{fd}" for fd in os.listdir(f"{each}/fd")] if is_inside else []
         except OSError:  # It has ended, or is another user's.
             continue
-        for link in (f"{each}/{name}" for name in ["cwd", *fds] * is_inside):
+        if not is_inside:
+            continue
+        for link in (f"{each}/{name}" for name in ["cwd", *fds]):
             try:
-                places.update([os.readlink(link)] * os.path.isdir(link))
+                target = os.readlink(link)
+                if os.path.isdir(link):
+                    places.add(target)
             except OSError:
                 pass
     return places
@@ -166,7 +170,8 @@ class Name:
             raise OSError(errno.EINVAL, "only the kernel knows what that means")
         self._fd = os.open(folder + slash or ".", O_PATH | os.O_DIRECTORY, dir_fd=start)
         self.folder = f"/proc/self/fd/{self._fd}"
-        self.path, self.device = f"{self.folder}/{name}", os.fstat(self._fd).st_dev
+        self.path = f"{self.folder}/{name}"
+        self.device = os.fstat(self._fd).st_dev
 
     def has(self, inode: int) -> bool:
         """Return whether it is still the name of a file."""
@@ -181,7 +186,10 @@ class Name:
 
 
 class TreeCopy:
-    """A tree under a second name. `may_take` is asked about each entry's status."""
+    """Copies a tree of files, or with `links` makes hard links to them.
+
+    `may_take` is given the status of each entry, and can refuse the copy.
+    """
 
     def __init__(self, may_take: Callable[[os.stat_result], bool], links: bool) -> None:
         self._may_take = may_take
@@ -189,7 +197,7 @@ class TreeCopy:
         self._copies: dict[tuple[int, int], str] = {}  # of files with several names
 
     def make(self, source: str, copy: str) -> None:
-        """Raises RenameRefused or OSError."""
+        """Copy `source` to the new path `copy`. Raises RenameRefused or OSError."""
         import shutil
 
         status = os.lstat(source)
@@ -209,7 +217,8 @@ class TreeCopy:
             stat.S_ISREG(status.st_mode) and not _is_being_written(source)
         ):
             shutil.copy2(source, copy, follow_symlinks=False)
-            self._copies.update([(identity, copy)] * (status.st_nlink > 1))
+            if status.st_nlink > 1:
+                self._copies[identity] = copy
         else:
             raise RenameRefused
 
@@ -226,7 +235,7 @@ def remove(path: str) -> None:
 
 
 class Renamer:
-    """Serves all processes that the creating thread starts from now on.
+    """Handles the renames of all processes that the creating thread starts later.
 
     That needs privileges, as in a view's user namespace. Raises OSError.
     """
@@ -266,7 +275,7 @@ class Renamer:
     def end(self) -> list[str]:
         """After a task: return the parent's replies about it."""
         with self._busy:
-            lines = ["interrupted"] * self._was_interrupted
+            lines = ["interrupted"] if self._was_interrupted else []
             self._forget_moved()
             for name, _ in self._refused[:1]:
                 lines.append("unrenamed " + " ".join(name.given.split()))
@@ -377,9 +386,13 @@ class Renamer:
                 raise RenameRefused
             return self._move(number, old, new, is_apart)
         except (OSError, RecursionError, RenameRefused):
-            self._forget_moved()
-            self._refused += [(old, status.st_ino)] * (len(self._refused) < REFUSED_MAX)
+            self._note_refusal(old, status.st_ino)
             return errno.EXDEV
+
+    def _note_refusal(self, source: Name, inode: int) -> None:
+        self._forget_moved()
+        if len(self._refused) < REFUSED_MAX:
+            self._refused.append((source, inode))
 
     def _move(self, number: int, old: Name, new: Name, is_apart: bool) -> int:
         def may_take(status: os.stat_result) -> bool:

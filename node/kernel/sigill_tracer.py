@@ -10,9 +10,9 @@ It must not import anything of Leoronic's. It prints lines:
     illegal NAME    a program has got SIGILL, or is marked for a newer processor.
                     It stays stopped, so its task cannot end as if nothing had happened
     set-id PATH     outside a view, a program has been denied its privileges because
-                    it is monitored
+                    it is traced
 
-It ends with the last process that it monitors. If it is killed, so are they.
+It ends with the last process that it traces. If it is killed, so are they.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ def level_needed(pid: int) -> int:
 
 
 def is_denied_privileges(pid: int) -> bool:
-    """Return whether a new program would have gained privileges without a monitor."""
+    """Return whether a new program would have gained privileges without a tracer."""
     mounts = (os.readlink(f"/proc/{each}/ns/mnt") for each in (pid, "self"))
     if not os.geteuid() or len(set(mounts)) > 1:
         return False
@@ -68,7 +68,7 @@ def program_of(pid: int) -> str:
 
 
 def may_start(pid: int, level: int) -> bool:
-    """Look at a program that has just been executed."""
+    """Return whether a program that has just been executed suits this processor."""
     try:
         if is_denied_privileges(pid):
             report("set-id", program_of(pid))
@@ -78,7 +78,7 @@ def may_start(pid: int, level: int) -> bool:
 
 
 def main(parent: int, level: int) -> None:
-    """Monitor a parent process, which is idle, and all that it starts."""
+    """Trace a parent process, which is idle, and all that it starts."""
     if ptrace(SEIZE, parent, 0, OPTIONS):
         return
     report("watching", "")

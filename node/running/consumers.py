@@ -22,8 +22,9 @@ TOTAL_S_MIN = 600.0  # in all, or as long as the command itself took
 
 
 class Consumers:
-    """Those of one task, in the session of its parent process.
+    """Finds the consumers of one task, and decides how long they may go on.
 
+    `session` is that of the task's parent process.
     The times are on a clock that stands still while the task is paused.
     """
 

@@ -155,7 +155,8 @@ class DiskWatch:
         inspection = self._thread.submit(self._inspect_and_note)
         self._is_inspecting = True
         self._printed_bytes = 0
-        self._cpu_s, self._give_up_at = -1.0, clock() + ANSWER_S + MOVING_S
+        self._cpu_s = -1.0
+        self._give_up_at = clock() + ANSWER_S + MOVING_S
         self._loop.timers[self._on_hang] = clock() + ANSWER_S / 2
         try:
             self.latest = await inspection
@@ -163,11 +164,12 @@ class DiskWatch:
         except Exception as error:
             trouble = describe(error)
         self._loop.timers.pop(self._on_hang, None)
-        self._is_inspecting, self._inspected_at = False, clock()
+        self._is_inspecting = False
+        self._inspected_at = clock()
         self._conclude(trouble)
 
     def _on_hang(self) -> None:
-        """On a slow or busy processor, an inspection is late but keeps moving."""
+        """Report a late inspection as a hang, unless its thread is still computing."""
         before = self._cpu_s
         self._cpu_s = self._thread.cpu_s()
         is_stalled = before == self._cpu_s or clock() > self._give_up_at

@@ -36,11 +36,11 @@ SIGNALLED = 128  # plus the signal's number: a shell's exit code for a killed co
 class Execution:
     """A task's processes in a slot.
 
-    `on_news` is called when none is left, and when a batch has come to its last task.
-    `on_stopping` asks the supervisor to call `press` until none is left.
+    `on_news` is called when no process is left, and when a batch reaches its last task.
+    `on_stopping` asks the supervisor to call `press` until no process is left.
 
-    In a batch, all of this is about the last task. Whatever is done to an earlier one
-    first makes it the last.
+    In a batch, the attributes describe the last task. Stopping or pausing an earlier
+    task makes that one the last.
     """
 
     def __init__(
@@ -50,25 +50,25 @@ class Execution:
         self.quick_ends = slot.quick_ends  # of the tasks before it
         self.at = time.time()  # its start
         self.pipes: list[int] | None = None  # of its output, if a batch has made them
-        self.oom_kills = 0  # the kernel's count before this run
-        self.may_swap = True  # False if it had better move than use swap space
-        # From this peak on, it is taken for the victim if the kernel has killed any.
+        self.oom_kills = 0  # the kernel's count of OOM kills before this run
+        self.may_swap = True  # False if it should move to another node instead
+        # With at least this peak, any OOM kill during the run is taken to have hit it.
         self.large_bytes = NEVER
         self.refusal = ""  # why bash could not be started
         self.mount_error = ""  # why its view could not be entered
         self.unrenamed = ""  # a path that its view has refused to rename
         self.may_lack_a_rename = False  # because a signal has interrupted one
-        self.breach = ""  # what it was about to do, although it is sealed
-        self.disturbance = ""  # why else its seal has stopped it
+        self.breach = ""  # the outside effect that a sealed copy was about to have
+        self.disturbance = ""  # any other reason why the seal has stopped it
         self.exit: int | None = None  # set when bash has ended
         self.cause = ""  # why it failed, if not by its own exit code
         self.is_gone = False
-        self.has_cut_consumers = False  # their time was up
+        self.has_cut_consumers = False  # Its consumers ran out of time.
         self.cpu_s = 0.0
         self.sampled_s = 0.0  # how long it had run at its latest sample
         self.peak_bytes = self.memory_bytes = 0
         self.timeout_s = 0.0  # 0: none
-        self.fetching_s: Callable[[], float] = lambda: 0.0  # for its caller's files
+        self.fetching_s: Callable[[], float] = lambda: 0.0  # time awaiting files
         self.linger_s = 0.0  # how long processes may go on after bash has succeeded
         self.kill_at: float | None = None  # set once it has been told to stop
         self.paused_at: float | None = None
@@ -80,7 +80,7 @@ class Execution:
         self._has_parent = True
         self._terminate_at = 0.0
         self._consumers: Consumers | None = None  # while they would be spared
-        self._spared: set[int] = set()  # at the last `press`
+        self._spared: set[int] = set()  # consumers that the last `press` left running
         self._waiting_since = 0.0  # moves forward by the length of each pause
         self._terminated: set[int] = set()  # processes that were sent TERM
         self._frozen: list[int] = []  # processes that were sent STOP, in that order
@@ -176,14 +176,15 @@ class Execution:
             return
         linger_s = max(SETTLE_S, 0.0 if code else self.linger_s)
         self.stop("", linger_s + GRACE_S)  # whatever it left running
-        self._terminate_at, self._waiting_since = clock() + linger_s, clock()
+        self._terminate_at = clock() + linger_s
+        self._waiting_since = clock()
         self._consumers = Consumers(self.slot.pid, self.charged_s, self.timeout_s)
 
     def _is_oom(self, number: int) -> bool:
         return number == signal.SIGKILL and resources.oom_kills() > self.oom_kills
 
     def _has_lost_a_process(self) -> bool:
-        """A pipeline or a script may hide that the kernel has killed a part of it."""
+        """Return whether an OOM kill has probably hit it, which a script may hide."""
         return self.peak_bytes >= self.large_bytes and self._is_oom(signal.SIGKILL)
 
     def _finish(self) -> None:
@@ -213,7 +214,8 @@ class Execution:
             self.kill_at = kill_at
         self.kill_at = min(self.kill_at or kill_at, kill_at)
         self._terminate_at = 0.0
-        self._consumers, self._spared = None, set()
+        self._consumers = None
+        self._spared = set()
         self._on_stopping()
 
     def abort(self, cause: str) -> None:
@@ -227,8 +229,8 @@ class Execution:
     @property
     def charged_s(self) -> float:
         """The time that counts towards its timeout."""
-        excused_s = min(self.fetching_s(), max(FETCHING_S, self.timeout_s))
-        return self.running_s - excused_s
+        uncharged_s = min(self.fetching_s(), max(FETCHING_S, self.timeout_s))
+        return self.running_s - uncharged_s
 
     def time_out(self) -> None:
         """Stop it because its time is up."""

@@ -24,7 +24,7 @@ class GrantedRun(NamedTuple):
 class Undoing(NamedTuple):
     """How a slot takes a task's writes out of a view; see node/view/writes/."""
 
-    source: str  # of that module
+    source: str  # the text of undoing.py in that folder
     upper: str
     lowers: list[str]  # the highest first
     outside: str  # the upper layer of a full view's root, or ''
@@ -41,9 +41,9 @@ class Sealing(NamedTuple):
 class SlotBinding(NamedTuple):
     """What a slot can never undo once it has entered a view."""
 
-    server: int = 0  # the pid of the one whose user namespace it has joined
+    server: int = 0  # the pid of the view server whose user namespace it has joined
     filters_renames: bool = False
-    is_sealed: bool = False  # Then it is not used again.
+    is_sealed: bool = False  # A sealed slot is not used again.
 
 
 UNBOUND = SlotBinding()
@@ -52,18 +52,18 @@ UNBOUND = SlotBinding()
 class ViewEntry(NamedTuple):
     """How a task's bash gets into its view; see node/kernel/namespaces.py."""
 
-    sources: list[str]  # of that module, and of rename_filter.py
-    server: int  # its pid
+    sources: list[str]  # the texts of namespaces.py and rename_filter.py
+    server: int  # the pid of the view's server
     scratch: str  # the directory in which the steps begin
     steps: list[list[str]]
-    overlays: list[str]  # where those are in the end; none if renames are left alone
+    overlays: list[str]  # their final mount points; empty if renames are not filtered
     way: Way
     undoing: Undoing | None = None  # if further tasks follow
     sealing: Sealing | None = None
 
     @property
     def binding(self) -> SlotBinding:
-        """What a slot has become after it."""
+        """The binding that a slot has once it has entered this view."""
         return SlotBinding(self.server, bool(self.overlays), self.sealing is not None)
 
 
@@ -74,7 +74,7 @@ class LackRecorder(Protocol):
     parent_pid: int | None  # of the process that starts its bash, while it has one
 
     def note(self, what: str, kind: Lack = Lack.PROGRAM) -> None:
-        """Record a lack, unless there is none or this is not the first."""
+        """Record the first lack of a run. An empty `what` is ignored."""
 
 
 class PreparedRun(NamedTuple):
@@ -98,7 +98,7 @@ class FinishedRun(NamedTuple):
     key: str
     record: Record
     has_succeeded: bool
-    errors: str  # from its stderr
+    errors: str  # text from its stderr
     at: float  # its start, by the wall clock
     took_s: float
     is_wanted: bool  # Its results count, unless it turns out to be void.
@@ -110,7 +110,10 @@ class FinishedRun(NamedTuple):
 
 
 class CollectedRun(NamedTuple):
-    """What a run has left and shown. Contents are given by size and digest."""
+    """The stored results of a finished run, and what its way has found out about it.
+
+    Contents are given by size and digest.
+    """
 
     left: tuple[int, str] | None = None  # the result manifest
     large: Sequence[File] = ()  # the contents that it refers to
@@ -120,12 +123,15 @@ class CollectedRun(NamedTuple):
     difference: str = ""  # a sign that its view made it fail
     waited_s: float = 0.0  # for the caller's files, at most
     is_untraced: bool = False  # see Detail
-    is_covered: bool = False  # likewise
-    whole: tuple[str, ...] | None = None  # likewise
+    is_covered: bool = False  # see Detail
+    whole: tuple[str, ...] | None = None  # see Detail
 
 
 class RunWay(Protocol):
-    """The files of one batch: a run, and the `followers` that `prepare` names."""
+    """Supplies the files of one batch, and collects its results.
+
+    The batch is a run and the `followers` that `prepare` names.
+    """
 
     async def prepare(self) -> PreparedRun:
         """Put the inputs in place. OSError and ValueError refuse the first run.
@@ -150,7 +156,7 @@ class RunWay(Protocol):
 
 
 class Workspaces(Protocol):
-    """The files of all runs of a node."""
+    """Manages the files of all runs of a node, and opens a RunWay for each batch."""
 
     def open(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
         """Return the way for the first of some runs, without touching a disk."""

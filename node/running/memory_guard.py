@@ -21,7 +21,7 @@ INNOCENT_S = 1.0  # between two looks while memory is short, but not because of 
 
 
 class MemoryGuard:
-    """Looks at the free memory while tasks run, the more often the less there is."""
+    """Samples the free memory while tasks run, and more often when there is little."""
 
     def __init__(self, loop: Loop, living: Callable[[], Sequence[Execution]]) -> None:
         self._loop = loop

@@ -41,7 +41,8 @@ class OtherLoad:
     """Measures the processor use of everything but this node and its tasks."""
 
     def __init__(self) -> None:
-        self._at, self._seconds = time.monotonic(), self._other_seconds()
+        self._at = time.monotonic()
+        self._seconds = self._other_seconds()
 
     def cores(self) -> float:
         """Return the average number of cores in use since the last call."""

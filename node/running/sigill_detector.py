@@ -23,7 +23,7 @@ SOURCE = program.source_of("node/kernel/sigill_tracer.py").encode()
 
 
 class SigillDetector:
-    """One such process. What it reports goes to `recorder`."""
+    """A running sigill_tracer.py. What it reports goes to `recorder`."""
 
     def __init__(self, loop: Loop, parent: int, level: int) -> None:
         """Start it for a parent process that is ready. Raises OSError."""
@@ -63,7 +63,8 @@ class SigillDetector:
             self.is_watching.resolve(False)
         *lines, self._received = (self._received + data).split(b"\n")
         for line in lines:
-            self._dispatch(*line.decode("utf-8", "replace").partition(" ")[::2])
+            kind, _, text = line.decode("utf-8", "replace").partition(" ")
+            self._dispatch(kind, text)
 
     def _dispatch(self, kind: str, text: str) -> None:
         if kind == "watching":

@@ -65,21 +65,20 @@ class Slot:
         self.ready: LoopFuture[None] = LoopFuture()
         self.is_reaper = False  # it reports when a task's last process is gone
         self.binding = UNBOUND
-        self.sigill_detector: SigillDetector | None = (
-            None  # It stays for the life of the process.
-        )
+        # Once set, this stays for the life of the process.
+        self.sigill_detector: SigillDetector | None = None
         self.is_open = True
         self.is_killed = False  # It may die at any moment, so it gets no more tasks.
         self.on_reply: Callable[[str, str], None] | None = None
         self.quick_ends: list[QuickEnd] = []  # of the latest batch
-        self._leash = -1  # of that batch, until it is cut
-        self._pipes: list[int] = []  # that have arrived for a `watch`
+        self._leash = -1  # the pipe whose closing ends that batch; see parent.py
+        self._pipes: list[int] = []  # descriptors that came with the reply `watch`
         self._loop = loop
         self._received = self._unsent = b""
         self._socket, theirs = socket.socketpair()
-        settings = (inherited.bash, inherited.ionice, mark, inherited.nice)
         argv = [sys.executable, "-ISX", "utf8", "-c", BOOTSTRAP, "leoronic-parent"]
-        argv += map(str, (*settings, inherited.umask))
+        argv += [inherited.bash, inherited.ionice]
+        argv += map(str, (mark, inherited.nice, inherited.umask))
         try:
             with theirs:
                 self._socket.sendall(SOURCE)
@@ -91,10 +90,10 @@ class Slot:
         self._socket.setblocking(False)
         loop.watch(self._socket.fileno(), self.receive)
 
-    def suits(self, binding: SlotBinding, is_watched: bool) -> bool:
+    def suits(self, binding: SlotBinding, is_traced: bool) -> bool:
         """Return whether it can start a task in such a view, or in none."""
         return self.binding in (UNBOUND, binding) and (
-            is_watched or self.sigill_detector is None
+            is_traced or self.sigill_detector is None
         )
 
     def launch(
@@ -109,7 +108,7 @@ class Slot:
         `own` has further variables: for the task, and for each of its followers.
         """
         commands = (task.command, *task.followers)
-        tools = task.tools if own[1:] else ()
+        tools = task.tools if len(own) > 1 else ()
         tasks = [
             (os.fsencode(command), _encoded(variables), _is_plain(command, tools))
             for command, variables in zip(commands, own)
@@ -118,7 +117,8 @@ class Slot:
         view = batch = None
         if task.view is not None:
             sealing = task.view.sealing
-            view = *task.view[:5], sealing and (sealing.modules, sealing.plan)
+            seal = None if sealing is None else (sealing.modules, sealing.plan)
+            view = *task.view[:5], seal  # marshal accepts only plain tuples.
             self.binding = task.view.binding
             if task.followers:
                 batch = is_merged, *(task.view.undoing or ())
@@ -142,7 +142,7 @@ class Slot:
             os.close(theirs)
 
     def cut(self) -> None:
-        """Make the batch's task in progress its last. It may just be a further one."""
+        """Let no further task of the batch start, except one that is just starting."""
         if self._leash >= 0:
             os.close(self._leash)
         self._leash = -1
@@ -235,6 +235,13 @@ def _is_plain(command: str, tools: Container[str]) -> bool:
 
 def _quick_end(line: str) -> QuickEnd:
     _, status, cpu_s, peak, at, took_s, folder, out, err = line.split(" ")
-    figures = float(cpu_s), int(peak), float(at), float(took_s)
-    printed = bytes.fromhex(out), bytes.fromhex(err)
-    return QuickEnd(os.WEXITSTATUS(int(status)), *figures, folder, *printed)
+    return QuickEnd(
+        exit=os.WEXITSTATUS(int(status)),
+        cpu_s=float(cpu_s),
+        peak_bytes=int(peak),
+        at=float(at),
+        took_s=float(took_s),
+        folder=folder,
+        out=bytes.fromhex(out),
+        err=bytes.fromhex(err),
+    )

@@ -20,7 +20,10 @@ FULL_INODES = 100
 
 
 class StorageGuard:
-    """Looks while tasks run, the more often the less is free. Memory never hangs."""
+    """Samples the free space while tasks run, and more often when there is little.
+
+    The storage is in memory and cannot hang, so this needs no thread.
+    """
 
     def __init__(self, loop: Loop, folder: str, is_busy: Callable[[], bool]) -> None:
         self._loop = loop

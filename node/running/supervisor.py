@@ -1,4 +1,4 @@
-"""All the processes that this node has started: slots, executions and the watcher.
+"""The processes that this node has started: slots, executions and the orphan killer.
 
 One snapshot of /proc serves every execution that is being stopped, paused or measured.
 A short task that leaves nothing behind needs none.
@@ -31,7 +31,7 @@ FREEZE_ROUNDS = 25  # then once a second: a process inside a system call stops l
 STOPPED_S = 0.5  # a parent process that is stopped this long was not merely suspended
 SAMPLE_FIRST_S, SAMPLE_MOST_S = 0.5, 10.0  # between two measurements of memory
 
-# It ends at once and leaves the lines running. $0 is the launcher, $1 the umask.
+# This exits at once and leaves the lines running. $0 is the launcher, $1 the umask.
 MARKED_LINES = (
     'umask "$1"; echo 500 2>/dev/null >/proc/self/oom_score_adj;'
     ' bash "$0" --marked-lines &'
@@ -58,16 +58,19 @@ class Supervisor:
             with suppress(OSError):
                 os.set_inheritable(fd, fd < 3)  # whatever our starter had open
         loop.on_signals([signal.SIGCHLD], self._reap)
-        self._start_watcher()
+        self._start_orphan_killer()
 
-    def _start_watcher(self) -> None:
+    def _start_orphan_killer(self) -> None:
         reader, self._lifeline = os.pipe()
-        self.watcher = processes.start_watcher(os.getpid(), reader, self._devnull)
+        self.orphan_killer = processes.start_orphan_killer(
+            os.getpid(), reader, self._devnull
+        )
         os.close(reader)
 
     def kill_tasks_of(self, node_pid: int) -> None:
-        """Kill what is left of an earlier node that died together with its watcher."""
-        self._helpers.add(processes.start_watcher(node_pid, *[self._devnull] * 2))
+        """Kill what is left of an earlier node whose orphan killer died with it."""
+        pid = processes.start_orphan_killer(node_pid, self._devnull, self._devnull)
+        self._helpers.add(pid)
 
     def run_marked_lines(self, launcher: str) -> None:
         """Run the user's own lines in the launcher; they end with this node."""
@@ -84,7 +87,7 @@ class Supervisor:
         for slot in self._slots.values():
             processes.send_signal(slot.pid, signal.SIGCONT)
             slot.close()
-        for pid in (self.watcher, *self._slots, *self._sigill_detectors):
+        for pid in (self.orphan_killer, *self._slots, *self._sigill_detectors):
             while not os.waitpid(pid, os.WNOHANG)[0] and clock() < until:
                 time.sleep(PRESS_S / 4)
         self._slots.clear()
@@ -93,7 +96,7 @@ class Supervisor:
     # --- slots ------------------------------------------------------------------------
 
     def reserve(
-        self, binding: SlotBinding | None = None, is_watched: bool = False
+        self, binding: SlotBinding | None = None, is_traced: bool = False
     ) -> Slot:
         """Return an unused slot, which may not be ready yet. May raise OSError.
 
@@ -101,7 +104,7 @@ class Supervisor:
         """
         for slot in reversed(list(self._idle)):
             if slot.is_open and not slot.is_killed:
-                if binding is None or slot.suits(binding, is_watched):
+                if binding is None or slot.suits(binding, is_traced):
                     del self._idle[slot]
                     return slot
         taken = {slot.mark for slot in (*self._slots.values(), *self._executions)}
@@ -111,7 +114,7 @@ class Supervisor:
         return slot
 
     async def watch(self, slot: Slot, level: int, recorder: LackRecorder) -> bool:
-        """Have a slot's illegal instructions reported; return if that is possible."""
+        """Report a slot's illegal instructions; return whether that is possible."""
         if slot.sigill_detector is None:
             slot.sigill_detector = SigillDetector(self._loop, slot.pid, level)
             self._sigill_detectors.add(slot.sigill_detector.pid)
@@ -158,9 +161,9 @@ class Supervisor:
                 self._on_ended(slot, status)
         for pids in self._helpers, self._sigill_detectors:
             pids -= {pid for pid in pids if os.waitpid(pid, os.WNOHANG)[0]}
-        if os.waitpid(self.watcher, os.WNOHANG)[0]:  # A task may have killed it.
+        if os.waitpid(self.orphan_killer, os.WNOHANG)[0]:  # A task may have killed it.
             os.close(self._lifeline)
-            self._start_watcher()
+            self._start_orphan_killer()
 
     def _on_stopped(self, slot: Slot) -> None:
         process = processes.read_process(slot.pid) if slot.pid in self._slots else None
@@ -201,7 +204,7 @@ class Supervisor:
         self._loop.timers[self.press] = 0.0
 
     def press(self) -> None:
-        """Signal what is left of the executions that are to end."""
+        """Signal the remaining processes of the executions that are being stopped."""
         stopping = [each for each in self._living() if each.kill_at is not None]
         if stopping:
             self._loop.timers[self.press] = clock() + PRESS_S

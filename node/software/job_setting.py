@@ -128,18 +128,25 @@ def _over(own: Mapping[str, str], values: Mapping[str, str]) -> dict[str, str | 
 
 
 def _installed_locale(name: str, catalog: Catalog) -> str:
-    """Programs complain about a missing locale, and then cannot handle UTF-8."""
+    """Return a locale, or a substitute if only the submitter has it installed.
+
+    Programs complain about a missing locale, and then cannot handle UTF-8.
+    """
     if name not in catalog.locales or probing.has_locale(name):
         return name
     return PLAIN_LOCALE if probing.has_locale(PLAIN_LOCALE) else "C"
 
 
 def _shown(path: str) -> str:
-    return "your " * (SAME_FILE in path) + path.partition(SAME_FILE)[0]
+    name, separator, _ = path.partition(SAME_FILE)
+    return "your " + name if separator else name
 
 
 def _has_path(path: str) -> bool:
-    """With a slash at its end, it must not be empty, as a bare mount point is."""
+    """Return whether this machine has a path that a job requires.
+
+    A folder with a slash at its end must not be empty, as a bare mount point is.
+    """
     path, _, place = path.partition(SAME_FILE)
     try:
         if place:

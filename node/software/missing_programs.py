@@ -62,7 +62,7 @@ MISSING_PART = re.compile(
 
 
 class SoftwareCheck:
-    """What one run has lacked. `on_lack` is called as soon as there is something."""
+    """Records the first thing that one run has lacked, and then calls `on_lack`."""
 
     def __init__(self, on_lack: Callable[[], None]) -> None:
         self.void: Void | None = None
@@ -74,7 +74,7 @@ class SoftwareCheck:
         self._on_lack = on_lack
 
     def note(self, what: str, kind: Lack = Lack.PROGRAM) -> None:
-        """Record a lack, unless there is none or this is not the first."""
+        """Record the first lack of the run. An empty `what` is ignored."""
         if what and self.void is None:
             self.void = Void(kind, what)
             self._on_lack()
@@ -88,12 +88,13 @@ class _Job:
     ) -> None:
         self.setting = setting
         self.until = until
-        self.first, self.last = first, last  # folders for the PATH, or ''
+        self.first = first  # the folder of stubs that begins the PATH, or ''
+        self.last = last  # the one that ends it, or ''
         self.unfit: dict[str, str] = {}  # an executable's digest -> its lack, or ''
 
 
 class MissingProgramDetector:
-    """The software of all runs of a node.
+    """Gives each run of a node its variables and stubs, and notices what it lacks.
 
     `offer` says which node and system this is, and `path_of` where a content is.
     """
@@ -114,7 +115,7 @@ class MissingProgramDetector:
         self._stubs = Stubs([environ["LEORONIC_HOME"], *SPARE_PLACES], bash)
         self._calls_fd = -1  # the FIFO of the stubs, while the loop watches it
         self._jobs: dict[Hashable, _Job] = {}
-        self._watches: set[SoftwareCheck] = set()
+        self._checks: set[SoftwareCheck] = set()
         self._thread.do(self._stubs.remove)
 
     async def look_up(self, requirements: Sequence[str]) -> dict[str, bool]:
@@ -131,58 +132,58 @@ class MissingProgramDetector:
     # --- before a run -----------------------------------------------------------------
 
     async def needs_sigill_detector(
-        self, watch: SoftwareCheck, needs: Needs, task: PreparedRun
+        self, check: SoftwareCheck, needs: Needs, task: PreparedRun
     ) -> bool:
-        """Compare the processors; return whether a run must be monitored."""
+        """Compare the processors; return whether a run needs the SIGILL tracer."""
         submitter = needs.submitter
         own = system.processor_features()
-        watch.is_on_older = bool(submitter and is_older(own, submitter.features))
-        if submitter is None or submitter.monitors_itself or not watch.is_on_older:
+        check.is_on_older = bool(submitter and is_older(own, submitter.features))
+        if submitter is None or submitter.monitors_itself or not check.is_on_older:
             return False
         if old_processor.may_use_privileges(submitter, task):
             return await self._ask(old_processor.brings_binaries, task)
         return True
 
     async def do_without_sigill_detector(
-        self, watch: SoftwareCheck, task: PreparedRun
+        self, check: SoftwareCheck, task: PreparedRun
     ) -> None:
         """Where ptrace is forbidden, a run may use only this machine's programs."""
         if await self._ask(old_processor.brings_binaries, task):
-            watch.note(old_processor.UNWATCHED, Lack.PROCESSOR)
+            check.note(old_processor.UNWATCHED, Lack.PROCESSOR)
 
     async def equip(
-        self, watch: SoftwareCheck, needs: Needs, task: PreparedRun
+        self, check: SoftwareCheck, needs: Needs, task: PreparedRun
     ) -> PreparedRun:
-        """Add variables and stubs to a task, and begin to watch it; then `release`.
+        """Add variables and stubs to a task, and begin to watch it.
 
-        OSError and ValueError refuse the run.
+        Call `release` afterwards. OSError and ValueError refuse the run.
         """
         submitter = needs.submitter
         if submitter is None:
             return task
-        self._watches.add(watch)
+        self._checks.add(check)
         self._loop.timers.pop(self._forget, None)
         job = await self._job(
             needs, submitter, task.view.way if task.view else Way.PLAIN
         )
-        watch.setting = setting = job.setting
+        check.setting = setting = job.setting
         if setting.unmet:
             raise ValueError(f"it no longer has {setting.unmet}")
-        watch.note(setting.missing_path, Lack.PATH)
+        check.note(setting.missing_path, Lack.PATH)
         variables = dict(setting.variables)
         for name, value in setting.redirected.items():
             variables[name] = value.replace(profile.WORKSPACE_MARK, task.directory)
         variables.update(task.variables)
-        if submitter.monitors_itself and watch.is_on_older:
+        if submitter.monitors_itself and check.is_on_older:
             variables[old_processor.POOL_VARIABLE] = "1"
         if setting.catalog:
             path = variables.get("PATH") or self._environ["PATH"]
-            watch.environ = {**self._environ, "PATH": path}
+            check.environ = {**self._environ, "PATH": path}
             if job.first or job.last:
                 folders = filter(None, [job.first, path, job.last])
                 variables["PATH"] = os.pathsep.join(folders)
             if setting.lacks_programs or submitter.system != self._offer["system"]:
-                await self._watch_executables(watch, job, task)
+                await self._watch_executables(check, job, task)
         return task._replace(variables=variables)
 
     async def _job(self, needs: Needs, submitter: Submitter, way: Way) -> _Job:
@@ -193,7 +194,7 @@ class MissingProgramDetector:
         key = submitter._replace(listed_us=0), files, given, way
         job = self._jobs.get(key)
         if job is None or job.until < clock():
-            catalog, variables = (f and self._path_of(f.digest) for f in files)
+            catalog, variables = (self._path_of(f.digest) if f else None for f in files)
             if not node_properties.is_trusted(self._offer):
                 variables = None
             job = await self._ask(
@@ -210,7 +211,8 @@ class MissingProgramDetector:
     async def _ask(self, work: Callable[..., T], *args: object) -> T:
         """Do some work in the thread. Raises OSError if that hangs or cannot start."""
         try:
-            outcome, done = self._thread.submit(work, *args), Event(self._loop.timers)
+            outcome = self._thread.submit(work, *args)
+            done = Event(self._loop.timers)
         except RuntimeError:
             raise OSError("no thread can be started") from None
         outcome.when_done(done.set)
@@ -243,17 +245,18 @@ class MissingProgramDetector:
             submitter = submitter._replace(paths=())  # See scheduling/fallbacks.py.
         env = dict(text.partition("=")[::2] for text in given)
         setting = setting_elsewhere(self._environ, submitter, catalog, caller, env)
-        first, last = (
-            self._stubs.folder_for(frozenset(names), is_last) if names else ""
-            for names, is_last in ((setting.unsuitable, False), (setting.absent, True))
-        )
+        first = last = ""
+        if setting.unsuitable:
+            first = self._stubs.folder_for(frozenset(setting.unsuitable), False)
+        if setting.absent:
+            last = self._stubs.folder_for(frozenset(setting.absent), True)
         return _Job(setting, first, last, clock() + FRESH_S)
 
     async def _watch_executables(
-        self, watch: SoftwareCheck, job: _Job, task: PreparedRun
+        self, check: SoftwareCheck, job: _Job, task: PreparedRun
     ) -> None:
         if not job.unfit.keys() >= set(task.executables.values()):
-            await self._ask(_examine, job.unfit, task, watch.environ)
+            await self._ask(_examine, job.unfit, task, check.environ)
         lacks = {
             f"{task.directory}/{path}": f"{job.unfit[digest]}, which {path} needs"
             for path, digest in task.executables.items()
@@ -262,50 +265,53 @@ class MissingProgramDetector:
         if not lacks:
             return
         if task.view is not None:  # Older kernels report no opens through an overlay.
-            return watch.note("it has programs that cannot run there", Lack.NO_VIEW)
+            return check.note("it has programs that cannot run there", Lack.NO_VIEW)
         try:
-            watch.open_detector = await self._ask(FileOpenDetector, lacks)
+            check.open_detector = await self._ask(FileOpenDetector, lacks)
         except OSError:  # A run that cannot be watched cannot count.
-            watch.note(next(iter(lacks.values())))
+            check.note(next(iter(lacks.values())))
         else:
-            self._loop.watch(watch.open_detector.fd, partial(self.drain, watch))
+            self._loop.watch(check.open_detector.fd, partial(self.drain, check))
 
     # --- during and after a run -------------------------------------------------------
 
     def _read_calls(self) -> None:
         for pids, name in self._stubs.calls():
-            for watch in [each for each in self._watches if each.parent_pid in pids]:
-                watch.note(watch.setting.unsuitable.get(name) or name or "a program")
+            for check in [each for each in self._checks if each.parent_pid in pids]:
+                check.note(check.setting.unsuitable.get(name) or name or "a program")
 
-    def drain(self, watch: SoftwareCheck) -> None:
+    def drain(self, check: SoftwareCheck) -> None:
         """Take note of all that a run has lacked so far."""
-        if watch.setting.lacks_programs:
+        if check.setting.lacks_programs:
             self._read_calls()
-        if watch.open_detector is not None:
-            watch.note(watch.open_detector.tripped())
+        if check.open_detector is not None:
+            check.note(check.open_detector.first_lack())
 
-    def release(self, watch: SoftwareCheck) -> None:
+    def release(self, check: SoftwareCheck) -> None:
         """Stop watching a run whose processes are gone, or that never started."""
-        if watch not in self._watches:
+        if check not in self._checks:
             return
-        self.drain(watch)
-        self._watches.remove(watch)
-        if watch.open_detector is not None:
-            self._loop.unwatch(watch.open_detector.fd)
-            watch.open_detector.close()
-            watch.open_detector = None
-        if not self._watches:
+        self.drain(check)
+        self._checks.remove(check)
+        if check.open_detector is not None:
+            self._loop.unwatch(check.open_detector.fd)
+            check.open_detector.close()
+            check.open_detector = None
+        if not self._checks:
             self._loop.timers[self._forget] = clock() + IDLE_S
 
-    async def read_errors(self, watch: SoftwareCheck, errors: str) -> str:
-        """Note a lack that a run's stderr shows; return any suspect difference."""
-        setting = watch.setting
+    async def read_errors(self, check: SoftwareCheck, errors: str) -> str:
+        """Note a lack that a run's stderr shows.
+
+        Returns how this machine differs in a way that may explain a failure, or ''.
+        """
+        setting = check.setting
         names = [name for name in not_found_in(errors) if name in setting.catalog]
-        if names and watch.void is None:
+        if names and check.void is None:
             try:
-                watch.note(await self._ask(_first_missing, names, watch.environ))
+                check.note(await self._ask(_first_missing, names, check.environ))
             except OSError:  # The message is then the only evidence.
-                watch.note(names[0])
+                check.note(names[0])
         if setting.other_build:
             return f"another build of {setting.other_build}"
         if setting.lacks_programs and MISSING_PART.search(errors):

@@ -24,8 +24,8 @@ from node.software.elf import read_binary
 from records.ended import Lack, Void
 from records.submitter import NODE, Submitter
 
-# A pool's worker has a monitor of its own. This variable makes that one the SIGILL
-# detector.
+# A pool's worker is already traced by its path monitor. This variable makes that
+# monitor report SIGILL too.
 POOL_VARIABLE = "LEORONIC_OLDER_PROCESSOR"
 UNWATCHED = "programs that it cannot watch, since ptrace is not allowed there"
 # How glibc, Go and NumPy refuse a processor. The first group is the program, if known.
@@ -40,7 +40,9 @@ REFUSAL = re.compile(
 def refusal_in(errors: str) -> Void | None:
     """Return the lack that a run's stderr shows, if any."""
     found = REFUSAL.search(errors)
-    return found and Void(Lack.PROCESSOR, found[1] or found[2] or "a program")
+    if found is None:
+        return None
+    return Void(Lack.PROCESSOR, found[1] or found[2] or "a program")
 
 
 def brings_binaries(task: PreparedRun) -> bool:

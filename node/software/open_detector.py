@@ -12,22 +12,26 @@ from node.kernel import inotify
 
 
 class FileOpenDetector:
-    """Watches files, given each with what a run lacks if it opens that one.
+    """Watches some files. `lacks` maps each to what a run lacks if it opens it.
 
     Creating one blocks on the disk. It raises OSError if the files cannot be watched.
     """
 
     def __init__(self, lacks: Mapping[str, str]) -> None:
-        self._watcher = inotify.Inotify()
-        self.fd, self.close = self._watcher.fd, self._watcher.close
+        self._inotify = inotify.Inotify()
+        self.fd = self._inotify.fd
+        self.close = self._inotify.close
         try:
             for path, lack in lacks.items():
-                self._watcher.add(path, inotify.OPEN, lack)
+                self._inotify.add(path, inotify.OPEN, lack)
         except OSError:
             self.close()
             raise
 
-    def tripped(self) -> str:
-        """Return what the run lacks, or ''. A full queue would begin with an open."""
-        events = self._watcher.events()
+    def first_lack(self) -> str:
+        """Return the lack for the first file that has been opened, or ''.
+
+        An overflow needs no handling, since a full queue begins with an open.
+        """
+        events = self._inotify.events()
         return next((lack for mask, lack in events if mask & inotify.OPEN), "")

@@ -101,7 +101,8 @@ def programs_in(folder: str) -> frozenset[str]:
     """Return the names of a folder's programs; the same object until they change."""
     try:
         status = os.stat(folder)
-        version, known = (status.st_ino, status.st_mtime_ns), _listings.get(folder)
+        version = (status.st_ino, status.st_mtime_ns)
+        known = _listings.get(folder)
         if known is not None and known.version == version:
             if not any(is_executable(f"{folder}/{name}") for name in known.others):
                 return known.programs

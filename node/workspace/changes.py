@@ -46,10 +46,9 @@ class PlacedEntry(NamedTuple):
     entry: Entry
     signature: Signature
     generation: bytes = b""  # see inodes.py
-    inode: InodeFate | None = (
-        None  # for a file of a view's lower layer: what became of it
-    )
-    lower: str = ""  # ... and where that layer has it
+    # For a file of a view's lower layer: what became of its inode, and its path there.
+    inode: InodeFate | None = None
+    lower: str = ""
 
 
 class Changes(NamedTuple):
@@ -60,7 +59,7 @@ class Changes(NamedTuple):
     problems: list[str]  # what could not be examined
     present: dict[str, os.stat_result]  # every path but the certainly untouched files
     gone: list[str]  # the paths that were there before the run, and are not now
-    # Unchanged directories that are closed to some, for the results that lie in them.
+    # Unchanged directories that not everyone may read. Results in them need the modes.
     closed: dict[str, Entry]
 
 
@@ -72,29 +71,37 @@ class Baseline(NamedTuple):
     has_modes: bool  # FAT and some file servers do not store them
     stand_ins: LinkReplacements
     read: Callable[[str], Iterator[bytes]]  # a content, by its digest
-    dummies: Container[str] = ()  # unused, or the run would be void
+    dummies: Container[str] = ()  # their paths; a run that has used one is void
     lent: Iterable[Entry] = ()  # further inputs, of which results may be copies
     is_live: bool = False  # The run goes on, so nothing in it may be changed.
 
 
 class Comparison:
-    """Of the workspace at `top` with its start. `now_ns` is its file system's clock."""
+    """Compares the workspace at `top` with its state at the start of a run.
+
+    `now_ns` reads the clock of its file system.
+    """
 
     def __init__(self, top: str, start: Baseline, now_ns: Callable[[], int]) -> None:
         self._top = top
         self._now_ns = now_ns
         self._group = -1  # of the workspace, and so of new files in it
-        self._placed, self._started_ns, self._has_modes, self._stand_ins = start[:4]
+        self._placed = start.placed
+        self._started_ns = start.time_ns
+        self._has_modes = start.has_modes
+        self._stand_ins = start.stand_ins
         self._dummies = start.dummies
         self._lent = start.lent
         self._is_live = start.is_live
         self._read = start.read
-        self._untouched: set[str] = set()  # files whose signatures prove that
+        self._untouched: set[str] = set()  # files that have their old signatures
         self._below_replaced: set[str] = set()  # paths in stand-ins that are gone
 
     def changes(self) -> Changes:
         """Return the differences. The task must be gone, or at rest."""
-        changes = Changes([], [], [], {}, [], {})
+        changes = Changes(
+            entries=[], special=[], problems=[], present={}, gone=[], closed={}
+        )
         changes.present.update(self._scan(changes.problems))
         if not self._is_live:
             self._fold_logs(changes.present)
@@ -253,8 +260,9 @@ class Comparison:
             return entry
         given = placed.entry
         if kind is Kind.FILE and given.kind is kind:
-            identity = placed.signature.inode, placed.generation
-            inode = placed.inode or compare_inode(self._full(path), status, *identity)
+            inode = placed.inode or compare_inode(
+                self._full(path), status, placed.signature.inode, placed.generation
+            )
             entry = entry._replace(inode=inode)
         return entry._replace(
             base=given.version,

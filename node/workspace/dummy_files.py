@@ -32,23 +32,23 @@ EVERYTHING = "."  # what a run has missed if that is not known
 
 
 class DummyFiles:
-    """Those of the workspace at `top`."""
+    """Creates the dummies of the workspace at `top`, and notices their use."""
 
     def __init__(self, top: str) -> None:
         self.signatures: dict[str, Signature] = {}  # by path
         self._top = top
         self._entries: Mapping[str, Entry] = {}
-        self._watcher: inotify.Inotify | None = None
-        self._tripped = ""
+        self._inotify: inotify.Inotify | None = None
+        self._first_used = ""
         self._lock = threading.Lock()
 
     @property
     def fd(self) -> int:
-        """The descriptor of their events, or -1."""
-        return -1 if self._watcher is None else self._watcher.fd
+        """The inotify descriptor that reports their use, or -1."""
+        return -1 if self._inotify is None else self._inotify.fd
 
     def remove_others(self, wanted: Mapping[str, Entry]) -> None:
-        """Remove those that the next run is not to find."""
+        """Remove the dummies that the next run must not see."""
         for path in list(self.signatures):
             old = self._entries[path]
             new = wanted.get(path)
@@ -57,7 +57,7 @@ class DummyFiles:
                 del self.signatures[path]
 
     def create(self, wanted: Mapping[str, Entry], is_sparse: bool) -> None:
-        """Create those that are missing. Without `is_sparse`, they have no size."""
+        """Create the missing dummies. Without `is_sparse`, they are empty."""
         self._entries = wanted
         for path in wanted.keys() - self.signatures.keys():
             # FAT, which has no sparse files, does not accept every name either.
@@ -74,28 +74,28 @@ class DummyFiles:
             try:
                 self._add_watches()
             except OSError:  # no ctypes, or a limit
-                self._tripped = EVERYTHING
+                self._first_used = EVERYTHING
                 return
         self.tripped()  # These events are our own.
-        self._tripped = ""
+        self._first_used = ""
 
     def _add_watches(self) -> None:
-        watcher = self._watcher = self._watcher or inotify.Inotify()
+        instance = self._inotify = self._inotify or inotify.Inotify()
         for prefix in {path[: path.rfind("/") + 1] for path in self.signatures}:
-            watcher.add(f"{self._top}/{prefix}", EVENTS, prefix)
+            instance.add(f"{self._top}/{prefix}", EVENTS, prefix)
 
     def tripped(self) -> str:
-        """Return the first one that has been used, EVERYTHING, or ''."""
+        """Return the first dummy that has been used, EVERYTHING, or ''."""
         with self._lock:
-            for mask, path in self._watcher.events() if self._watcher else ():
+            for mask, path in self._inotify.events() if self._inotify else ():
                 if mask & inotify.OVERFLOW:
-                    self._tripped = self._tripped or EVERYTHING
+                    self._first_used = self._first_used or EVERYTHING
                 elif path in self.signatures:
-                    self._tripped = self._tripped or path
-        return self._tripped
+                    self._first_used = self._first_used or path
+        return self._first_used
 
     def used(self) -> str:
-        """Like `tripped`, and also by their status. The task must be gone."""
+        """Like `tripped`, but also compare each status. The task must be gone."""
         with in_turn(len(self.signatures)):
             return self.tripped() or self._first_changed()
 
@@ -111,12 +111,12 @@ class DummyFiles:
                 or not has_signature(status, before)
             ):
                 return path
-        return self._tripped
+        return self._first_used
 
     def close(self) -> None:
         """Stop watching, and forget them."""
         with self._lock:
-            if self._watcher is not None:
-                self._watcher.close()
-            self._watcher = None
+            if self._inotify is not None:
+                self._inotify.close()
+            self._inotify = None
             self.signatures = {}

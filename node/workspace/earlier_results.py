@@ -28,7 +28,7 @@ from records.compat import NamedTuple
 from records.record import Record
 
 ANSWER_S = 20.0  # for the clairvoyant; then the run is handed back
-NEWS_S, LOOK_S = 5.0, 0.01  # the same for the end of an earlier task
+NEWS_S, LOOK_S = 5.0, 0.01  # to await the end of an earlier task, and between looks
 CLAIRVOYANT = ""  # in a stream's address
 KEPT_MAX = 8  # lists of results; more than the jobs that a node runs at once
 

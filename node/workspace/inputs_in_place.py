@@ -49,7 +49,7 @@ def known_hash(contents: ContentStore, path: str, status: os.stat_result) -> str
 
 
 class InputsInPlace:
-    """Those of one call, by their `paths` in its directory.
+    """The inputs of one call that are not copied, by their `paths` in its directory.
 
     A task that `follows_others` must tell their delivered results from later edits.
     """

@@ -31,7 +31,7 @@ DESCRIPTORS_SHARE = 0.5  # of the node's limit; the rest stays free for its othe
 
 
 class LinkReplacements:
-    """Those of the workspace at `top`."""
+    """Holds the stand-ins of the workspace at `top` open during a run."""
 
     def __init__(self, top: str) -> None:
         self.are_present = False

@@ -1,6 +1,6 @@
 """Folders of inputs that lie beneath workspaces; see node/runs/input_layers.py.
 
-No task can write to such a folder, so all slots of a node share the one that has a
+No task can write to such a folder, so all workspaces of a node share the one that has a
 job's common inputs. Everything here may block, so it runs in a thread.
 """
 
@@ -16,7 +16,7 @@ from node.workspace.workspace import WorkspaceDirectory
 
 
 class LowerLayer:
-    """One such folder."""
+    """A folder of inputs that is a lower layer of a view's overlay."""
 
     def __init__(self, directory: WorkspaceDirectory) -> None:
         self.directory = directory
@@ -25,7 +25,7 @@ class LowerLayer:
 
 
 class SharedLayer(LowerLayer):
-    """One that several slots use. Whoever holds `building` may complete it."""
+    """A layer that several workspaces use. Whoever holds `building` may build it."""
 
     def __init__(self, files: RunFiles, source: Hashable, name: str) -> None:
         super().__init__(WorkspaceDirectory(files.folder_of(name), files.contents))
@@ -37,7 +37,7 @@ class SharedLayer(LowerLayer):
 
 
 class SharedLayers:
-    """Those of one node. Each lasts for as long as a slot has it."""
+    """The shared layers of one node. Each lasts as long as a workspace uses it."""
 
     def __init__(self, files: RunFiles) -> None:
         self._files = files
@@ -45,13 +45,13 @@ class SharedLayers:
         self._by_source: dict[Hashable, SharedLayer] = {}
         self._count = 0
 
-    def take(self, source: Hashable, slot_name: str) -> SharedLayer:
-        """Return the layer that is, or is to be, built from something."""
+    def take(self, source: Hashable, workspace_name: str) -> SharedLayer:
+        """Return the layer for a source. It may not have been built yet."""
         with self._lock:
             layer = self._by_source.get(source)
             if layer is None:
                 self._count += 1
-                name = run_name(f"{slot_name} {self._count}")
+                name = run_name(f"{workspace_name} {self._count}")
                 layer = self._by_source[source] = SharedLayer(self._files, source, name)
             layer.users += 1
             return layer

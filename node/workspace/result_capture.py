@@ -68,9 +68,10 @@ class ResultCapture:
         self._contents = contents
         self._top = top
         self._scratch = scratch
-        self.lasting = os.path.dirname(top)  # on the same disk, and outlives it
+        self.lasting = os.path.dirname(top)  # on the same disk as `top`; outlives it
         self.root = ""  # where the entries with absolute paths are
-        self.seeks_own_path = False  # in small results, which would be wrong at home
+        # Whether to seek the workspace's path in small results; it is wrong at home.
+        self.seeks_own_path = False
         self.is_live = False  # The run goes on, and keeps its files.
         self.is_whole = True  # The run has no other result.
         self._with_own_path: dict[str, None] = {}
@@ -233,7 +234,7 @@ def _directories_above(entries: Sequence[Entry], changes: Changes) -> list[Entry
 
 
 def _chosen(entries: Sequence[Entry], patterns: Sequence[str]) -> list[Entry]:
-    """Return the entries that match, and with any in a repository all its others."""
+    """Return the entries that match. A repository is chosen whole or not at all."""
     if patterns == EVERYTHING:
         return list(entries)
     units = {root_of(e.path) or e.path for e in entries if _matches(e.path, patterns)}

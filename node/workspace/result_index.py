@@ -132,8 +132,10 @@ class ResultIndex:
     def _copy(self, base: ResultIndex) -> None:
         self.writes = base.writes.copy()
         self._paths = base._paths
-        self.latest, self.present = base.latest.copy(), base.present.copy()
-        self.confined, self._unchecked = base.confined.copy(), base._unchecked.copy()
+        self.latest = base.latest.copy()
+        self.present = base.present.copy()
+        self.confined = base.confined.copy()
+        self._unchecked = base._unchecked.copy()
         self._from_above = base._from_above.copy()
         self._not_directories = base._not_directories.copy()
         self._count = base._count

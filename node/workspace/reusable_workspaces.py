@@ -27,11 +27,11 @@ MANIFESTS_S = 5.0  # after the last workspace has gone, parsed manifests go too
 class ReusableWorkspace:
     """A workspace, with the thread that works on it.
 
-    The workspace is the slot's private folder itself, or `inner` within that.
+    The task's directory is the private `folder` itself, or the path `inner` within it.
     """
 
-    def __init__(self, slots: ReusableWorkspaces, name: str, inner: str) -> None:
-        files = slots.files
+    def __init__(self, owner: ReusableWorkspaces, name: str, inner: str) -> None:
+        files = owner.files
         self.name = name
         self.job = ""
         self.folder = files.folder_of(name)
@@ -42,7 +42,7 @@ class ReusableWorkspace:
         # In a view, the layers beneath the workspace.
         self.own = LowerLayer(WorkspaceDirectory(self.folder + "/own", files.contents))
         self._shared: SharedLayer | None = None
-        self._slots = slots
+        self._owner = owner
 
     @property
     def is_slow_to_build(self) -> bool:
@@ -62,23 +62,23 @@ class ReusableWorkspace:
         """In the thread: return the layer for a source, and let go of any other."""
         if self._shared is None or self._shared.source != source:
             self._release_shared()
-            self._shared = self._slots.shared_layers.take(source, self.name)
+            self._shared = self._owner.shared_layers.take(source, self.name)
         return self._shared
 
     def _release_shared(self) -> None:
         layer = self._shared
         self._shared = None
         if layer is not None:
-            self._slots.shared_layers.release(layer)
+            self._owner.shared_layers.release(layer)
 
     def remove(self) -> None:
         """In the thread: remove its folder."""
-        self._slots.files.copies.remove(self.name)
+        self._owner.files.copies.remove(self.name)
         self._release_shared()
 
     def retire(self) -> None:
         """Remove it, once its thread has finished what it is doing."""
-        self._slots.forget(self)
+        self._owner.forget(self)
         self.thread.do(self.workspace.release)
         self.thread.do(self.workspace.dummies.close)
         self.thread.do(self.remove)
@@ -86,7 +86,7 @@ class ReusableWorkspace:
 
 
 class ReusableWorkspaces:
-    """The workspaces among some `files`."""
+    """Creates this node's workspaces, and keeps idle ones for the next tasks."""
 
     def __init__(self, files: RunFiles, chains: EarlierResults) -> None:
         self.files = files
@@ -100,33 +100,33 @@ class ReusableWorkspaces:
     def take(self, name: str, jobs: Sequence[str], inner: str) -> ReusableWorkspace:
         """Return an idle workspace of one of these jobs, best first, or a new one."""
         self._loop.timers.pop(self.forget_manifests, None)
-        idle = {slot.job: slot for slot in self._idle}
-        for slot in filter(None, map(idle.get, jobs)):
-            self._idle.remove(slot)
-            del self._loop.timers[slot.retire]
-            return slot
-        slot = ReusableWorkspace(self, name, inner)
-        self.files.threads.add(slot.thread)
-        return slot
+        idle = {reusable.job: reusable for reusable in self._idle}
+        for reusable in filter(None, map(idle.get, jobs)):
+            self._idle.remove(reusable)
+            del self._loop.timers[reusable.retire]
+            return reusable
+        reusable = ReusableWorkspace(self, name, inner)
+        self.files.threads.add(reusable.thread)
+        return reusable
 
-    def park(self, slot: ReusableWorkspace, job: str) -> None:
+    def park(self, reusable: ReusableWorkspace, job: str) -> None:
         """Keep a workspace for the next task of a job."""
-        slot.job = job
-        self._idle.append(slot)
-        linger_s = LINGER_LARGE_S if slot.is_slow_to_build else LINGER_S
-        self._loop.timers[slot.retire] = self._loop.clock() + linger_s
+        reusable.job = job
+        self._idle.append(reusable)
+        linger_s = LINGER_LARGE_S if reusable.is_slow_to_build else LINGER_S
+        self._loop.timers[reusable.retire] = self._loop.clock() + linger_s
 
     def retire_idle(self) -> None:
         """Remove all idle workspaces: they may be in the user's way."""
-        for slot in list(self._idle):
-            slot.retire()
+        for reusable in list(self._idle):
+            reusable.retire()
 
-    def forget(self, slot: ReusableWorkspace) -> None:
+    def forget(self, reusable: ReusableWorkspace) -> None:
         """Forget a workspace that is being removed."""
-        self.files.threads.discard(slot.thread)
-        if slot in self._idle:
-            self._idle.remove(slot)
-            self._loop.timers.pop(slot.retire, None)
+        self.files.threads.discard(reusable.thread)
+        if reusable in self._idle:
+            self._idle.remove(reusable)
+            self._loop.timers.pop(reusable.retire, None)
         if not self.files.threads:
             self._loop.timers[self.forget_manifests] = self._loop.clock() + MANIFESTS_S
 

@@ -42,7 +42,10 @@ def is_worth_keeping(file: File) -> bool:
 
 
 class Reuse:
-    """Idle copies, whose paths begin with `prefix`. `note` is told each beforehand."""
+    """Keeps idle copies, under paths that begin with `prefix`.
+
+    `note` is called with each such path before it is created.
+    """
 
     def __init__(self, prefix: str, note: Callable[[str], None]) -> None:
         self._prefix = prefix

@@ -28,17 +28,19 @@ T = TypeVar("T")
 
 # What a pool's task is sent and then removes; see python/leoronic/messages.py.
 POOL_PROGRAM, POOL_COPIES = ".leoronic-pool", ".leoronic-outside"
-VIEWS_INNER = "/upper"  # The slot's folder also has what the overlays need.
+VIEWS_INNER = "/upper"  # The folder above it also has what the overlays need.
 
 
 class RunDirectory:
     """The workspace of one run. Call `take`, `fill`, and then `finish` or `discard`."""
 
-    slot: ReusableWorkspace
+    slot: ReusableWorkspace  # set by `take`; unrelated to the Slot of a parent process
 
-    def __init__(self, slots: ReusableWorkspaces, run: GrantedRun, way: Way) -> None:
-        self.slots = slots
-        self.files = slots.files
+    def __init__(
+        self, workspaces: ReusableWorkspaces, run: GrantedRun, way: Way
+    ) -> None:
+        self.slots = workspaces
+        self.files = workspaces.files
         self.record = run.record
         self.notes: list[str] = []  # for the user
         self.fetched: list[str] = []  # digests; the store keeps them until released
@@ -53,7 +55,7 @@ class RunDirectory:
             self._kind = way.value
             self._inner = VIEWS_INNER
         elif self._monitors_itself:
-            # With private folders above it, its monitor can tell what ".." stands for,
+            # With private folders above it, its path monitor knows what ".." means,
             # and a write there harms none of the node's files.
             path = os.path.normpath("/" + as_task_sees(run.record.home.directory))
             self._kind = self._inner = f"/root/{path.strip('/')}".rstrip("/")
@@ -64,9 +66,12 @@ class RunDirectory:
     # --- before the run ---------------------------------------------------------------
 
     async def take(self, directory: str) -> ReceivedResults | None:
-        """Get a slot; return what earlier tasks in a directory hand on, if any do."""
+        """Get a workspace; return the results of the tasks that this one runs after.
+
+        Their paths are relative to `directory`. Returns None if it follows no task.
+        """
         record = self.record
-        # A job that it runs after is over, and had many of the same files.
+        # A job that this task runs after has finished, and had many of the same files.
         jobs = [job + self._kind for job in (record.label, *record.needs.after)]
         self.slot = self.slots.take(self._name, jobs, self._inner)
         self._is_taken = True
@@ -86,7 +91,7 @@ class RunDirectory:
         received: ReceivedResults | None,
         outside: Iterable[Item] = (),
     ) -> Void | None:
-        """Call both functions in the thread, and fetch what is absent in between.
+        """In the thread, call `lay_out` and `build`; between them, fetch large files.
 
         Returns why the run fails, if it needs a user's file that has changed.
         """
@@ -156,16 +161,16 @@ class RunDirectory:
         return layout
 
     def claim(self) -> bool:
-        """In the thread: have the slot's folder noted; return whether it is new."""
-        slot = self.slot
-        if slot.is_noted:
+        """In the thread: note the folder for removal; return whether it is new."""
+        reusable = self.slot
+        if reusable.is_noted:
             return False
-        self.files.copies.note(slot.name, slot.folder)
-        slot.is_noted = True
+        self.files.copies.note(reusable.name, reusable.folder)
+        reusable.is_noted = True
         if self._inner:
-            os.mkdir(slot.folder, 0o700)
+            os.mkdir(reusable.folder, 0o700)
         if self._inner.count("/") > 1:
-            os.makedirs(os.path.dirname(slot.workspace.path))
+            os.makedirs(os.path.dirname(reusable.workspace.path))
         return True
 
     def build(self, layout: Layout) -> None:
@@ -174,7 +179,8 @@ class RunDirectory:
         given = self.record.needs.workspace
         if given is not None and given.stdin and not is_in_place(given.stdin):
             self.files.contents.restore(given.stdin)
-        self.notes[:0], self._is_confined = layout.notes, layout.is_confined
+        self.notes[:0] = layout.notes
+        self._is_confined = layout.is_confined
         self.slot.workspace.build(layout, self.is_cancelled)
 
     def prepared(self) -> PreparedRun:
@@ -240,7 +246,7 @@ class RunDirectory:
     def changes(
         self, run: FinishedRun, workspace: WorkspaceDirectory
     ) -> Changes | None:
-        """In the thread: compare a workspace with its start, unless nobody cares."""
+        """In the thread: return what a run has changed; None if that is not needed."""
         if not (run.is_wanted and (run.record.needs.results or self._may_be_reused)):
             return None
         changes = workspace.changes()
@@ -249,7 +255,7 @@ class RunDirectory:
         return self.without_program(changes)
 
     def without_program(self, changes: Changes) -> Changes:
-        """Leave out that a pool's task has removed what it was sent for itself."""
+        """Drop the removals of the program files that a pool's task was sent."""
         if not self.record.command.startswith(f"sh {POOL_PROGRAM}/start "):
             return changes
         entries = [
@@ -261,7 +267,7 @@ class RunDirectory:
         return changes._replace(entries=entries)
 
     def capture_at(self, top: str) -> ResultCapture:
-        """Return what stores the results in a folder."""
+        """Return a ResultCapture for the results in a folder."""
         capture = ResultCapture(self.files.contents, top, self.files.notes)
         capture.lasting = self.files.directory
         capture.is_whole = not self.has_interims

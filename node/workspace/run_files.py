@@ -40,9 +40,8 @@ class RunFiles:
         self.copies = Copies(directory, notes, contents)
         self.copier = loop.thread()  # for all seven-field tasks: they share a directory
         self.is_closed = False
-        self.is_untrusted = (
-            False  # An untrusted node need not guard itself against its like.
-        )
+        # An untrusted node need not guard itself against other untrusted nodes.
+        self.is_untrusted = False
         # Whether another task may follow this one. The role knows better than this.
         self.expects_more: Callable[[Record], bool] = lambda record: bool(record.label)
         # A trial mount that has a folder in `directory` until it is done, if any.

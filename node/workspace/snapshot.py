@@ -71,7 +71,7 @@ READ_ATTEMPTS = 3  # for a small file that is being written, such as a log
 
 
 class Inputs(NamedTuple):
-    """What one task was given."""
+    """The stored inputs of one task, as its record lists them."""
 
     files: tuple[File, ...]  # for `Needs.files`
     layers: tuple[Layer, ...]  # for `Workspace.layers`
@@ -166,7 +166,7 @@ def layers_of(needs: Needs) -> Sequence[Layer]:
 
 
 class Snapshot:
-    """The inputs of one call, read from the directory `top`.
+    """Reads the inputs of one call from the directory `top`, and stores them.
 
     Links stay links, unless they are in `follow` or lead to other listed paths. A path
     in `optional` that cannot be read is left out and noted in `skipped`. `reach`
@@ -278,7 +278,9 @@ class Snapshot:
             enough = min(max(total // 4, BATCH_BYTES_MIN), BATCH_BYTES_MAX)
             if size >= enough or end == len(tasks):
                 yield tasks[start:end]
-                start, size, total = end, 0, total + size
+                start = end
+                total += size
+                size = 0
 
     # --- looking at the paths ---------------------------------------------------------
 
@@ -364,7 +366,7 @@ class Snapshot:
         return self._entries[path].size >= LARGE_BYTES or self._stays(path)
 
     def _bundle(self, tasks: Iterable[Sequence[str]]) -> None:
-        """Store those of the tasks' paths in bundles that are in none yet."""
+        """Store the tasks' paths in new bundles, unless a bundle has them already."""
         bundles = [_Bundle()]
         bundle_of = self._bundle_of
         for paths in tasks:

@@ -2,7 +2,7 @@
 
 One workspace can serve several runs, one after the other. Files that a run left
 untouched stay for the next, so a large input that many tasks share is copied once for
-each slot rather than for each run. They are real copies (or reflinks), never hard
+each workspace rather than for each run. They are real copies (or reflinks), never hard
 links: whatever a task writes, it affects no other task. Such a file costs each further
 run one look at its status, when that run has ended.
 
@@ -55,14 +55,13 @@ SLOW_BYTES, SLOW_PATHS = 32 << 20, 5000  # from here on, a removal is noticeable
 
 
 class WorkspaceDirectory:
-    """A private directory at `path`. It is created by the first `build`."""
+    """A workspace's private directory at `path`. The first `build` creates it."""
 
     def __init__(self, path: str, contents: ContentStore) -> None:
         self.path = path
         self.dummies = DummyFiles(path)
-        self.beneath: dict[
-            str, PlacedEntry
-        ] = {}  # what else a run in a view has changed
+        # The entries of a view's lower layers that the run has changed.
+        self.beneath: dict[str, PlacedEntry] = {}
         self.lent: dict[str, Entry] = {}  # the inputs that its view supplies
         self.originals: Iterable[Entry] = ()  # inputs elsewhere that it may have copied
         self._contents = contents
@@ -74,10 +73,8 @@ class WorkspaceDirectory:
         self._stand_ins = LinkReplacements(path)
         self._paths_found = 0  # after the last run
         self._compared_at = 0.0  # the end of the last comparison
-        self._proposed: tuple[int, dict[str, PlacedEntry | None]] = (
-            0,
-            {},
-        )  # see `propose`
+        # The time of the latest `propose`, and how the changes looked then.
+        self._proposed: tuple[int, dict[str, PlacedEntry | None]] = (0, {})
         self._accepted_as_gone: set[str] = set()
 
     @property
@@ -241,9 +238,8 @@ class WorkspaceDirectory:
         for entry in entries:
             full = self._full(entry.path)
             if entry.kind is not Kind.LINK:
-                set_mode(
-                    full, entry.mode | (0o500 if entry.kind is Kind.DIRECTORY else 0)
-                )
+                needed_bits = 0o500 if entry.kind is Kind.DIRECTORY else 0
+                set_mode(full, entry.mode | needed_bits)
             set_time(full, times[entry.path], is_link=entry.kind is Kind.LINK)
             look = signature(os.lstat(full))
             generation = generations.get(entry.path, b"")
@@ -272,7 +268,8 @@ class WorkspaceDirectory:
     def beside(self, path: str) -> WorkspaceDirectory:
         """Return a folder to which a run's writes to this empty one have been moved."""
         other = WorkspaceDirectory(path, self._contents)
-        other._started_ns, other._has_modes = self._started_ns, self._has_modes
+        other._started_ns = self._started_ns
+        other._has_modes = self._has_modes
         return other
 
     def changes(self, is_live: bool = False) -> Changes:
@@ -280,10 +277,15 @@ class WorkspaceDirectory:
         if not is_live:
             self.release()
         placed = {**self.beneath, **self._placed} if self.beneath else self._placed
-        disk = self._started_ns, self._has_modes
-        others = self.dummies.signatures, self.originals
         start = Baseline(
-            placed, *disk, self._stand_ins, self._contents.pieces, *others, is_live
+            placed=placed,
+            time_ns=self._started_ns,
+            has_modes=self._has_modes,
+            stand_ins=self._stand_ins,
+            read=self._contents.pieces,
+            dummies=self.dummies.signatures,
+            lent=self.originals,
+            is_live=is_live,
         )
         with in_turn(len(placed) + len(self.dummies.signatures)):
             changes = Comparison(self.path, start, self._now_ns).changes()
@@ -320,7 +322,8 @@ class WorkspaceDirectory:
 
     def accept(self) -> None:
         """Compare later states with what has been proposed."""
-        (at_ns, proposed), self._proposed = self._proposed, (0, {})
+        at_ns, proposed = self._proposed
+        self._proposed = (0, {})
         self._started_ns = at_ns or self._started_ns
         for path, placed in proposed.items():
             if placed is None:
@@ -331,7 +334,10 @@ class WorkspaceDirectory:
                 self._accepted_as_gone.discard(path)
 
     def _unless_refreshed(self, entry: Entry) -> Entry | None:
-        """Drop a git index that lists what it listed before; note that in any other."""
+        """Return None for a git index that lists the same as before the run.
+
+        The entry of any other index gets the earlier listing.
+        """
         if not (git_index.is_index(entry.path) and entry.kind is Kind.FILE):
             return entry
         listing = self._given_listing(entry.path)

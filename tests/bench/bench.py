@@ -415,7 +415,7 @@ def anonymous(pid):
 
 
 def pids_of(node):
-    """Return the processes of a node, including its watcher and its relay."""
+    """Return the processes of a node, including its orphan killer and its relay."""
     parents = {int(p): stat_of(p)[1:2] for p in os.listdir("/proc") if p.isdigit()}
     found = [node.pid, *processes_of(node.home)]
     for pid in found:  # The list grows during the loop.

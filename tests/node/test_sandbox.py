@@ -198,27 +198,29 @@ box.start("echo >changed; echo $$ >pid2; sleep 1000; :", files=kept, keep_names=
 for i in range(3):
     box.wait_for("pid%%d" %% i)
 (Path(sys.argv[1]) / "home" / "control").write_text("1 2 %%d" %% os.getpid())
-print(box.sandbox.supervisor.watcher, flush=True)
+print(box.sandbox.supervisor.orphan_killer, flush=True)
 box.until(lambda: False)
 """ % str(CHECKOUT)
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("has_watcher", [True, False])
+@pytest.mark.parametrize("has_orphan_killer", [True, False])
 def test_a_killed_node_takes_its_tasks_with_it_and_the_next_start_cleans_up(
-    tmp_path, has_watcher
+    tmp_path, has_orphan_killer
 ):
     words = [sys.executable, "-c", NODE, str(tmp_path)]
     process = subprocess.Popen(words, stdout=subprocess.PIPE)
-    watcher = int(process.stdout.readline())
+    orphan_killer = int(process.stdout.readline())
     pids = [pid for pid in processes_in(tmp_path) if pid != process.pid]
     assert len(pids) >= 3
-    if not has_watcher:
+    if not has_orphan_killer:
         os.kill(process.pid, signal.SIGSTOP)  # Otherwise it starts another.
-        os.kill(watcher, signal.SIGKILL)
+        os.kill(orphan_killer, signal.SIGKILL)
     process.kill()
     process.communicate()
-    assert not has_watcher or are_gone(pids, 5.0)  # 1 s in D13, on an idle machine
+    assert not has_orphan_killer or are_gone(
+        pids, 5.0
+    )  # 1 s in D13, on an idle machine
     (tmp_path / "work" / "changed").unlink()
     (tmp_path / "work" / "changed").write_text("the user's")
     box = Box(tmp_path)
@@ -228,11 +230,11 @@ def test_a_killed_node_takes_its_tasks_with_it_and_the_next_start_cleans_up(
     box.close()
 
 
-def test_a_watcher_that_a_task_kills_is_replaced(box):
-    former = box.sandbox.supervisor.watcher
+def test_an_orphan_killer_that_a_task_kills_is_replaced(box):
+    former = box.sandbox.supervisor.orphan_killer
     box.run("kill -9 %d" % former)
-    box.until(lambda: box.sandbox.supervisor.watcher != former)
-    assert is_alive(box.sandbox.supervisor.watcher)
+    box.until(lambda: box.sandbox.supervisor.orphan_killer != former)
+    assert is_alive(box.sandbox.supervisor.orphan_killer)
 
 
 def test_kept_names_get_their_folders_which_are_removed_afterwards(box):

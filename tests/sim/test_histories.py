@@ -249,7 +249,7 @@ def test_a_planned_stop_hands_over_within_half_a_second():
     "story, least, most",
     [
         ("stop b", 0, 1.5),
-        ("kill b", 1.2, 3),  # not before the watcher is done
+        ("kill b", 1.2, 3),  # not before the orphan killer is done
         ("kill b; 0.1 start b", 1.2, 3),
         ("power_off b", 15, 20),
         ("partition b", 15, 20),

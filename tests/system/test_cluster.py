@@ -281,7 +281,7 @@ def test_tasks_of_a_killed_node_run_again_elsewhere_and_it_comes_back(
     until("the tasks run again", lambda: set(ledger.extra()) == set(interrupted))
     again = [line.at - at for line in ledger.lines("start") if line.at > at]
     took("kill -9 of node %d: its tasks start elsewhere" % which, max(again), 3)
-    assert min(again) >= 1.0  # Its watcher has certainly ended them by then.
+    assert min(again) >= 1.0  # Its orphan killer has certainly ended them by then.
     if disk == "empty":
         shutil.rmtree(str(victim.home))
     with within(3, "restart with %s disk: joined" % disk):

@@ -1,4 +1,7 @@
-"""What the system calls do that a sealed copy's filter holds. Any other is a breach."""
+"""Rules for the system calls that a sealed copy's filter holds.
+
+A held call that has no rule is a breach.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,7 @@ class HeldCall:
         return read_memory(self.pid, self.words[at], size)
 
     def text(self, at: int) -> str:
-        """Return a string."""
+        """Return the string to which an argument points."""
         return os.fsdecode(self.memory(at, PATH_BYTES).partition(b"\0")[0])
 
     def find(self, path: str, start: int = AT_FDCWD, follows: bool = True) -> Target:
@@ -60,7 +63,7 @@ class HeldCall:
         return self.find(self.text(at), AT_FDCWD, follows)
 
     def file_at(self, at: int, follows: bool = True) -> Target:
-        """Return the same for a path that comes after a descriptor."""
+        """Return where a path leads that is relative to the descriptor before it."""
         return self.find(self.text(at), self.number(at - 1), follows)
 
     def opened(self) -> Target:
@@ -72,7 +75,7 @@ class HeldCall:
 
 
 def _read_or_open(call: HeldCall, at: int, flags: int | None, mode: int = 0) -> None:
-    """Most calls only look for a program's parts, and need no resolving."""
+    """Judge an open, or without `flags` a lookup. Reads of SYSTEM pass unresolved."""
     path = call.text(at)
     may_write = (flags or 0) & (os.O_ACCMODE | os.O_CREAT | os.O_TRUNC)
     if path.startswith(SYSTEM) and not (may_write or "/fd/" in path or ".." in path):
@@ -114,7 +117,7 @@ def _fcntl(call: HeldCall) -> None:
 
 
 def _affect(call: HeldCall, at: int = 0) -> None:
-    """A negative number is a group, which is named after its first process."""
+    """Judge a call that acts on a pid. A negative one names that process's group."""
     pid = call.number(at)
     try:
         is_own = not pid or is_own_process(abs(pid))
@@ -144,7 +147,7 @@ def _address(call: HeldCall) -> tuple[int, bytes]:
 
 
 def _bind(call: HeldCall) -> None:
-    """Libraries bind to any free port to see whether IPv6 works."""
+    """Allow only a bind to any free port, with which libraries test for IPv6."""
     family, rest = _address(call)
     if family == socket.AF_UNIX or any(rest[:2]):
         raise Breach("it opens a socket for others")

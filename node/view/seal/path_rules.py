@@ -47,7 +47,7 @@ class SealPlan(NamedTuple):
 
 
 class Target(NamedTuple):
-    """Where a path leads. That is '' for a pipe, or for a file without a name."""
+    """The file to which a path leads. A pipe or a nameless file has the path ''."""
 
     path: str
     status: os.stat_result | None = None  # None if it is missing

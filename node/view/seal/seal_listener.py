@@ -50,9 +50,10 @@ def _new_folder(directory: str) -> str:
 
 
 class Seal(Renamer):
-    """Serves one task. `plan` is a SealPlan as JSON, and `reply` tells the node.
+    """Judges the held system calls of one sealed copy.
 
-    Raises OSError.
+    `plan` is a SealPlan as JSON, and `reply` sends lines to the node. Creating one may
+    raise OSError.
     """
 
     def __init__(self, plan: str, reply: Callable[[list[str]], None]) -> None:
@@ -72,7 +73,7 @@ class Seal(Renamer):
         threading.Thread(target=self._watch_disks, daemon=True).start()
 
     def _listen(self) -> None:
-        """That waits for `begin`, because the filter would hold the view's mounts."""
+        """Do nothing before `begin`: the filter would hold the view's mount calls."""
 
     def begin(self, overlays: list[str]) -> None:
         """In the view: seal this thread, and all that it starts."""
@@ -157,7 +158,8 @@ class Seal(Renamer):
     def _answer(self, number: int, pid: int, call: int, kind: int, *words: int) -> None:
         if self._next_number not in (None, number):
             self._on_interrupted()
-        self._next_number, name = number + 1, self._filter.name_of(call)
+        self._next_number = number + 1
+        name = self._filter.name_of(call)
         try:
             if kind != self._filter.architecture:
                 raise Breach("it runs a program of another architecture")

@@ -162,7 +162,7 @@ class Member:
         return self.process.wait(PATIENCE_S)
 
     def kill9(self):
-        """Kill the comrade's main process, as in a crash; its watcher ends the rest."""
+        """Kill the main process, as in a crash; its orphan killer ends the rest."""
         self.end(signal.SIGKILL)
 
     def stop(self):

@@ -66,12 +66,12 @@ class Box(Told):
         self.sandbox = sandbox.Sandbox(self.loop, facts, self, files, workspaces, self)
 
     def close(self):
-        """Stop all tasks, and wait for the watcher, which would kill the next Box's."""
-        watcher = self.sandbox.supervisor.watcher
+        """Stop all tasks, and await the orphan killer, which would kill later ones."""
+        orphan_killer = self.sandbox.supervisor.orphan_killer
         self.sandbox.close()
         os.chdir(str(CHECKOUT))
         with contextlib.suppress(ChildProcessError):
-            os.waitpid(watcher, 0)
+            os.waitpid(orphan_killer, 0)
         signal.set_wakeup_fd(-1)  # Otherwise signals write to a later test's file.
 
     def adopt(self, path):
