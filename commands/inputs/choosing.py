@@ -14,7 +14,7 @@ import re
 import time
 from contextlib import suppress
 from functools import partial
-from itertools import chain, islice, starmap
+from itertools import chain, islice
 from typing import Iterable, Iterator, Mapping, Sequence
 
 from commands.bash import compilers, syntax
@@ -55,18 +55,27 @@ from node.workspace.snapshot import Inputs, Snapshot
 from records.compat import NamedTuple
 from records.needs import File, Layer
 
-NAMED_MAX = 500  # names that a record lists; with more, it takes all earlier results
-UNLISTED = "leoronic_unlisted"  # a variable of --env, which the Snakemake plugin sets
-GUESSED = "leoronic_guessed"  # another: how many of the last --send are its guesses
-OF_THE_RUN = ("LEORONIC_", "PWD", "OLDPWD", "TMP")  # variables that name no input
+# A task with --after lists at most this many names to look for among the results of
+# earlier tasks. If it has more, it takes all those results.
+NAMED_MAX = 500
+# The Snakemake plugin sets these two variables with --env.
+UNLISTED = "leoronic_unlisted"  # a path that the tasks are not to see
+GUESSED = "leoronic_guessed"  # how many of the last --send options are its guesses
+# Variables that begin like this describe the run, so their values name no input.
+RUN_VARIABLES = ("LEORONIC_", "PWD", "OLDPWD", "TMP")
 UNSENDABLE = [reason for reason in Reason if not reason.can_be_sent]
-ROWS_TRIED = 20  # for the addresses of servers; the others are like them
-LEAN_ENTRIES_MAX = 200  # of an index; listing these costs less than a view's questions
+ROWS_TRIED = 20  # rows searched for servers' addresses; the others are probably alike
+# A compiler's index has at most this many entries. Listing so few costs less than
+# answering a view's requests for them.
+LEAN_ENTRIES_MAX = 200
 INDEX_FROM_ROWS = 200  # from here on, one listing is cheaper than a lookup for each row
 
 
 class InputRequest(NamedTuple):
-    """What to choose files for: one command with placeholders, or one for each row."""
+    """A request to choose the input files for the tasks of one call.
+
+    It has either one command with placeholders, or one command for each row.
+    """
 
     directory: str
     commands: Sequence[str]
@@ -101,7 +110,7 @@ class InputRequest(NamedTuple):
 
 
 class InputPart(NamedTuple):
-    """What all tasks get, or what one task gets besides."""
+    """The files that all tasks of a call get, or that one task gets in addition."""
 
     paths: Sequence[str]  # every entry
     named: Sequence[str]  # the files and whole directories that were asked for
@@ -110,7 +119,7 @@ class InputPart(NamedTuple):
     wanted: Sequence[str] | None
 
     def omitting(self, reasons: Sequence[Reason]) -> InputPart:
-        """Return it with only the omissions that have one of some reasons."""
+        """Return a copy that keeps only the omissions with one of these reasons."""
         return self._replace(omitted=[o for o in self.omitted if o.reason in reasons])
 
 
@@ -118,9 +127,9 @@ _NOTHING = InputPart((), (), (), ())
 
 
 class ChosenInputs(NamedTuple):
-    """The chosen files. Tasks with equal inputs share an index."""
+    """The files chosen for a call. Rows with equal inputs share one of `parts`."""
 
-    roots: Sequence[str]  # the names of the directory
+    roots: Sequence[str]  # the absolute paths that lead to the caller's directory
     shared: InputPart
     parts: Sequence[InputPart]
     inputs: list[Inputs]  # for each part that is stored so far, with the shared one
@@ -128,7 +137,7 @@ class ChosenInputs(NamedTuple):
     size: int  # of all files, in bytes
     small_files: Sequence[str]  # sent only because the command runs code
     versions: Mapping[str, str]  # by path, if the request asked for them
-    variables_read: Mapping[str, str]  # by the code that is sent -> a file that does
+    variables_read: Mapping[str, str]  # variable -> a sent file whose code reads it
     chosen_at: float  # by the wall clock of the caller's machine
     outside: Sequence[str]  # directories outside that the command may write to
     spellings: SpelledPaths = SpelledPaths()  # if the request asked for versions
@@ -136,9 +145,10 @@ class ChosenInputs(NamedTuple):
 
 
 def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
-    """A remote generator: answer an InputRequest with ChosenInputs, then their rest.
+    """A remote generator: choose and store the files for an InputRequest.
 
-    If the request has a shell, a Survey comes first.
+    It yields a Survey if the request has a shell, then ChosenInputs with the first
+    batch of inputs, and then each further batch.
     """
     request = InputRequest(*fields)
     chosen_at = time.time()
@@ -157,50 +167,95 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
         if request.mirrors and surveys[0].unkept_status:
             yield surveys[0]  # The call is refused. Reading would change access times.
             return
-        # Nothing in a listed directory is left out for good.
+        # With an index of the directory, a task can still get any sendable file later.
         if surveys[0].is_listed and not request.is_dry_run:
             shared, *parts = (part.omitting(UNSENDABLE) for part in (shared, *parts))
-        # The call may end here. Otherwise one wake-up is enough.
+        # If a program is absent, the call may be refused, so the survey goes at once.
+        # Otherwise it goes with the inputs, which wakes the event loop only once.
         if surveys[0].absent:
             yield surveys.pop()
-    batches: Iterator[list[Inputs]] = iter(())
     if request.is_dry_run:
-        paths = set(shared.paths).union(*(part.paths for part in parts))
-        sizes = {path: tree.locate("./" + path).size for path in paths}
-        size = sum(sizes.values())
-        copies = plan.copies(site, sizes)
-        inputs = [Inputs((), (), "")] * len(parts)
-        versions = {}
+        stored = _measure(site, tree, plan, shared, parts)
     else:
-        own = [part.paths for part in parts]
-        snapshot, copies = plan.snapshot(site, [shared.paths, *own])
-        batches = snapshot.take_in_batches(shared.paths, own, request.may_split)
-        inputs = next(batches)
-        skipped = [Omission(path, Reason.CHANGING, False) for path in snapshot.skipped]
-        shared = shared._replace(omitted=[*shared.omitted, *skipped])
-        size = snapshot.size
-        versions = snapshot.versions
+        stored = _store(site, plan, shared, parts, request.may_split)
     yield from surveys
     yield ChosenInputs(
-        tree.roots,
-        shared,
-        parts,
-        inputs,
-        plan.indexes,
-        size,
-        [path for path in plan.small_files if os.path.isfile(tree.full(path))],
-        versions if request.wants_versions else {},
-        {**code.variables, **plan.read_by_others},
-        chosen_at,
-        plan.outside,
-        plan.spellings if request.wants_versions else SpelledPaths(),
-        copies._replace(in_place=()),
+        roots=tree.roots,
+        shared=stored.shared,
+        parts=parts,
+        inputs=stored.first_batch,
+        indexes=plan.indexes,
+        size=stored.size,
+        small_files=[p for p in plan.small_files if os.path.isfile(tree.full(p))],
+        versions=stored.versions if request.wants_versions else {},
+        variables_read={**code.variables, **plan.read_by_others},
+        chosen_at=chosen_at,
+        outside=plan.outside,
+        spellings=plan.spellings if request.wants_versions else SpelledPaths(),
+        copies=stored.copies._replace(in_place=()),
     )
-    yield from batches
+    yield from stored.later_batches
+
+
+class _Stored(NamedTuple):
+    """The outcome of storing the chosen files, as far as the first batch."""
+
+    shared: InputPart  # with an omission for each file that kept changing
+    first_batch: list[Inputs]
+    later_batches: Iterator[list[Inputs]]  # Each is stored when it is asked for.
+    size: int  # of all files, in bytes
+    versions: Mapping[str, str]  # by path
+    copies: CopyPlan
+
+
+def _store(
+    site: WorkSite,
+    plan: _Plan,
+    shared: InputPart,
+    parts: Sequence[InputPart],
+    may_split: bool,
+) -> _Stored:
+    """Store the first batch of the chosen files; without `may_split`, that is all."""
+    own = [part.paths for part in parts]
+    snapshot, copies = plan.snapshot(site, [shared.paths, *own])
+    batches = snapshot.take_in_batches(shared.paths, own, may_split)
+    first_batch = next(batches)
+    skipped = [Omission(path, Reason.CHANGING, False) for path in snapshot.skipped]
+    return _Stored(
+        shared=shared._replace(omitted=[*shared.omitted, *skipped]),
+        first_batch=first_batch,
+        later_batches=batches,
+        size=snapshot.size,
+        versions=snapshot.versions,
+        copies=copies,
+    )
+
+
+def _measure(
+    site: WorkSite,
+    tree: Tree,
+    plan: _Plan,
+    shared: InputPart,
+    parts: Sequence[InputPart],
+) -> _Stored:
+    """For a dry run: find the sizes of the chosen files, and store nothing."""
+    paths = set(shared.paths).union(*(part.paths for part in parts))
+    sizes = {path: tree.locate("./" + path).size for path in paths}
+    return _Stored(
+        shared=shared,
+        first_batch=[Inputs((), (), "")] * len(parts),
+        later_batches=iter(()),
+        size=sum(sizes.values()),
+        versions={},
+        copies=plan.copies(site, sizes),
+    )
 
 
 def _plan_for(site: WorkSite, tree: Tree, request: InputRequest) -> _Plan:
-    """A compiler is sent only the files that it names, if a view can show the rest."""
+    """Choose the files for a request.
+
+    A compiler is sent only the files that it names, if a view can show it the rest.
+    """
     has_view = request.can_mount and site.serves_views and not request.no_send
     has_view &= request.trusts_views and tree.top != "/" and not view_root(tree.top)
     if has_view and request.shell is not None:
@@ -224,6 +279,10 @@ def _survey(
     plan: _Plan,
     code: code_variables.Code,
 ) -> Survey:
+    """Find what the tasks need of the caller's software and of files not sent.
+
+    This includes the paths outside the directory, and the directory's index.
+    """
     parts = [plan.shared_part(), *plan.parts]
     shell = Shell(*request.shell or ())
     given = request.variables
@@ -235,10 +294,7 @@ def _survey(
     omitted = (omission for part in parts for omission in part.omitted)
     large = {each.path for each in omitted if each.reason is Reason.LARGE_DIRECTORY}
     sent = {path for part in parts for path in part.paths}
-    claims = Claims(
-        plan.beyond, sent, large | plan.unsent_folders, given.get(UNLISTED, "")
-    )
-    claims = claims._replace(consent=plan.privacy.consent, withheld=plan.withheld())
+    claims = plan.claims(sent, large)
     environ = {**site.environ, **shell.variables, **given}
     others = code_variables.other_code(tree, request.commands[0], code, environ)
     if code.is_run and request.stdin and not code.commands:  # It may be the script.
@@ -248,7 +304,7 @@ def _survey(
         plan.read_by_others.update(
             dict.fromkeys(code_variables.looked_up_in(text), path)
         )
-    survey = _with_ties(survey, tree, request, code, environ)._replace(
+    survey = _with_local_ties(survey, tree, request, code, environ)._replace(
         warnings=slurm_scripts.ignored_directives(request.commands[0], code.texts)
     )
     submitter = survey.submitter._replace(lacks_neighbours=plan.is_lean)
@@ -259,7 +315,8 @@ def _survey(
         claims = claims._replace(spelled=outside.in_code)
     if plan.may_use_unsent(has_other_code=bool(others)):
         texts = {**code.texts, "": " ".join([*request.commands, *large])}
-        claims = claims._replace(words=set(chain(*starmap(_words_in, texts.items()))))
+        words = {word for path, text in texts.items() for word in _words_in(path, text)}
+        claims = claims._replace(words=words)
         if plan.is_lean and has_exact_times(os.stat(tree.top).st_dev):
             claims = claims._replace(entries_max=LEAN_ENTRIES_MAX)
         if not (request.can_mount and submitter.serves_views):
@@ -268,7 +325,7 @@ def _survey(
     survey = with_index(
         survey._replace(submitter=submitter), site, tree, claims, environ, stores
     )
-    if request.is_map or request.other_values:  # A later map may continue it.
+    if request.is_map or request.other_values:  # A later map may continue this one.
         plan.find_spellings(code, [name for name, _ in submitter.builds], environ)
         if stores:
             note_versions(site.state, survey.submitter.listed_us, plan.spellings)
@@ -280,14 +337,17 @@ def _words_in(path: str, text: str) -> tuple[str, ...]:
     return tuple(set(re.findall(r"[\w.+-]+", text)))
 
 
-def _with_ties(
+def _with_local_ties(
     survey: Survey,
     tree: Tree,
     request: InputRequest,
     code: code_variables.Code,
     environ: Mapping[str, str],
 ) -> Survey:
-    """Add what the tasks refer to on this machine, and no view can show them."""
+    """Add what ties the tasks to this machine, since no view can show it to them.
+
+    That is a local server, a held lock, or a part of a file's status that copies lack.
+    """
     command = request.commands[0]
     rows = request.rows[:ROWS_TRIED]
     names = {*Shell(*request.shell or ()).referred, *code.variables, *request.variables}
@@ -375,23 +435,21 @@ class _Plan:
         self._request = request
         self._tree = tree
         self._has_views = has_views
-        home = Shell(*request.shell or ()).variables.get("HOME") or os.path.expanduser(
-            "~"
-        )
+        shell = Shell(*request.shell or ())
+        home = shell.variables.get("HOME") or os.path.expanduser("~")
         consent = Consent(ignores_modes=is_private_umask(request.umask))
         self.privacy = PrivacyFilter(credentials_around(tree.top, home), consent)
         is_guarded = request.shell is not None and not request.no_send
         privacy = self.privacy if is_guarded else None
         self._selector = Selector(tree, request.commands, privacy, home, not is_lean)
-        self.unsent_folders = self._selector.unsent_folders
         self._outside = OutsidePaths(tree, home, request.commands)
         self._spelled = SpellingCollector(tree, home)
         self.spellings = SpelledPaths()
         self._computes_names = False
         self._shared = FileChoice()
         self._shared_wanted: list[str] | None = []
-        self.parts: dict[InputPart, int] = {}
-        self.indexes: list[int] = []
+        self.parts: dict[InputPart, int] = {}  # each distinct part, with its index
+        self.indexes: list[int] = []  # for each row, the index of its part
         self.read_by_others: dict[str, str] = {}  # as Code.variables, for awk's scripts
         guessed = request.variables.get(GUESSED, "")
         given = len(request.sends) - (int(guessed) if guessed.isdecimal() else 0)
@@ -419,10 +477,19 @@ class _Plan:
         """The directories outside the tree that the command may write to."""
         return list(self._selector.outside)
 
-    @property
-    def beyond(self) -> set[str]:
-        """The paths and patterns outside the tree that the call names."""
-        return self._selector.beyond
+    def claims(self, sent: set[str], too_large: set[str]) -> Claims:
+        """Return what the directory's index must know about this choice of files.
+
+        `too_large` are the named directories that were left out for their size.
+        """
+        return Claims(
+            outside=self._selector.named_outside,
+            sent=sent,
+            unignored=too_large | self._selector.unsent_folders,
+            unlisted=self._request.variables.get(UNLISTED, ""),
+            consent=self.privacy.consent,
+            withheld=self.withheld(),
+        )
 
     def withheld(self) -> set[str]:
         """Return the files that some task would have been sent, but for the filter."""
@@ -438,7 +505,7 @@ class _Plan:
     def outside_paths(
         self, code: code_variables.Code, environ: Mapping[str, str]
     ) -> OutsidePaths:
-        """Return all that the call, its lists and its code spell out."""
+        """Return the outside paths that the call, its lists and its code contain."""
         for path in self._request.sends:
             self._outside.add_mention(Mention(path))
         self._outside.is_reading_line = False
@@ -490,7 +557,7 @@ class _Plan:
     def snapshot(
         self, site: WorkSite, lists: Sequence[Sequence[str]]
     ) -> tuple[Snapshot, CopyPlan]:
-        """Return what is to store some lists of chosen paths, and what it will copy."""
+        """Return a Snapshot for these lists of paths, and which files it will copy."""
         tree = self._tree
         runs_code = self._shared.runs_code
         reach = partial(self._selector.reach, runs_code=runs_code)
@@ -509,7 +576,7 @@ class _Plan:
         return snapshot, copies
 
     def code(self) -> code_variables.Code:
-        """Search the chosen code."""
+        """Search the code among the chosen files for variables, paths and commands."""
         if not self._shared.runs_code:
             return code_variables.Code()
         own = (path for part in self.parts for path in part.named)
@@ -578,7 +645,7 @@ class _Plan:
         if len(request.commands) > 1 or not request.is_map:
             for command, row in zip(request.commands, request.rows):
                 mentions = find_mentions(syntax.parse(command), variables)
-                yield mentions._replace(paths=[*mentions.paths, *_of_values(row)])
+                yield mentions._replace(paths=[*mentions.paths, *_values_as_paths(row)])
             return
         fields = Fields(request.columns, request.names, kind=RowKind(request.row_kind))
         template = Template(request.commands[0], fields)
@@ -596,7 +663,9 @@ class _Plan:
         for number, row in enumerate(request.rows, 1):
             paths = _bind(varying, template, number, row)
             yield Mentions(
-                [*paths, *_of_values(row, paths)], False, mentions.reads_lists
+                paths=[*paths, *_values_as_paths(row, paths)],
+                runs_code=False,
+                reads_lists=mentions.reads_lists,
             )
 
     def _note(self, mentions: Mentions) -> None:
@@ -644,7 +713,7 @@ def _in_variables(
 ) -> Iterator[Mention]:
     """Yield the values of the variables that code reads, as paths."""
     for name in environ.keys() & names:
-        if not OF_ONE_MACHINE.fullmatch(name) and not name.startswith(OF_THE_RUN):
+        if not OF_ONE_MACHINE.fullmatch(name) and not name.startswith(RUN_VARIABLES):
             yield Mention(environ[name], Extent.ENTRY)
 
 
@@ -660,7 +729,9 @@ def _part_of(choice: FileChoice, wanted: Sequence[str] | None) -> InputPart:
     return InputPart(paths, tuple(choice.named), omitted, names)
 
 
-def _of_values(row: Sequence[str], known: Sequence[Mention] = ()) -> list[Mention]:
+def _values_as_paths(
+    row: Sequence[str], known: Sequence[Mention] = ()
+) -> list[Mention]:
     """Return the values as paths, unless the command already uses them as such."""
     covered = {mention.path for mention in known if mention.extent is Extent.WHOLE}
     return [

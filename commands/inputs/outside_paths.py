@@ -1,10 +1,12 @@
-"""The paths outside its directory that a call spells out. Blocks on the disk.
+"""Finding the paths outside its directory that a call contains. Blocks on the disk.
 
-Without a full view they lead to the node's files, and nothing would notice that. So
-they decide where the tasks may run (cluster/scheduling/fallbacks.py).
+Without a full view, such a path leads to the worker's files instead of the caller's,
+and nothing would notice that. So these paths decide where the tasks may run
+(cluster/scheduling/fallbacks.py).
 
-Code is searched, not parsed. A false find only keeps some machines from the job, but a
-*certain* one makes it fail if no machine has views. That takes more evidence.
+Code is searched with regular expressions, not parsed. A false match usually only keeps
+some machines from the job. A match that counts as *certain* makes the job fail if no
+machine has views, so that takes more evidence.
 """
 
 from __future__ import annotations
@@ -25,90 +27,124 @@ from node.view import places
 from records.compat import NamedTuple
 from records.submitter import SAME_FILE, SHARED_HOME, Submitter, requirement
 
-PATHS_MAX = 20  # that a worker looks for; each task's record has them
-NEIGHBOURS_MAX = 3  # of those from one folder, as the values of a map are
-IN_CODE_MAX, PATH_CHARS_MAX = 200, 1000
-FOLDERS_MAX = 2000  # that are tried as repositories, nearest the top first
-OF_EVERY_MACHINE = ("/dev", "/proc", "/sys", "/run")
-OF_THE_USER = ("/dev/shm", places.REMOVABLE)  # within those
+PATHS_MAX = 20  # paths that a worker must look for; each task's record lists them
+NEIGHBOURS_MAX = 3  # such paths from one folder; the values of a map may name many
+IN_CODE_MAX = 200  # paths in OutsidePaths.in_code
+PATH_CHARS_MAX = 1000  # A longer word is not taken for a path.
+FOLDERS_MAX = 2000  # folders that are tried as repositories, nearest the top first
+# Every machine has its own files in the first folders, except within the second ones.
+MACHINE_FOLDERS = ("/dev", "/proc", "/sys", "/run")
+USER_FOLDERS = ("/dev/shm", places.REMOVABLE)
 
+# A comment: a line that starts with `#` or `//`, except `#include`, or a final ` #
+# note` without quotes.
 _COMMENT = re.compile(r"(?m)^[ \t]*(?:#(?!include)|//).*|\s#\s[^\n\"']{0,200}$")
+# The rest of a path, up to a space, a quote, an operator or a substitution: the `a/b`
+# of `a/b;c`.
 _REST = r"[^\s\"'`;|&<>(),:$%{}\\]{0,200}"
+# A path that starts in the parent directory: `../data/a.csv`, also in `-I../include`.
 _UP = re.compile(rf"(?:(?<![\w.])|(?<=\s-[A-Z]))\.\./{_REST}")
+# The parent directory with no name after it: `".."`, `$dir/..` or `os.pardir`.
 _BARE_UP = re.compile(r"""["']\.\.["']|/\.\.(?![\w./])|\bos\.pardir\b""")
+# The parent of a path that a command prints: `$(dirname "$f")/../x`.
 _COMPUTED_UP = re.compile(r"""[)`]"?/\.\.(?![\w.])""")  # as in $(dirname "$f")/../x
+# The parent directory as a word of a shell script: `cd ..`, `top=..` or `-I..`.
 _SHELL_UP = re.compile(r"(?:[\s=]|\s-[A-Z])\.\.(?![^\s;|&)])")
+# The home directory in any language: `$HOME`, `"HOME"`, `~/x`, `~ann/x`, `x=~/y`,
+# `expanduser("~")` or `Path.home()`.
 _HOME = re.compile(
     r"""[$"'{(.]HOME\b|(?<![^\s"'(<>:-])~\w{0,32}/|\w=~/|["']~["']\)|\bPath\.home\("""
 )
-# In a shell script, ~ may also be an operator of bash or of awk.
+# The home directory itself in a shell script: `ls ~`, or `cd` without an argument. A ~
+# before a slash or a quote does not match: in `$1 ~ /x/` it is an operator of awk.
 _SHELL_HOME = re.compile(
     r"""(?m)(?:\s|\w=)~(?=[\s;|&)]|$)(?![ \t]*[/"])|\bcd[ \t]*(?:[;&]|$)"""
 )
+# An absolute path that starts a word, or follows `<`, `:-` or an option: `/data/a`,
+# `${x:-/data}` or `-I/opt/include`. The slashes in `a/b` and `$(pwd)/b` do not match.
 _ABSOLUTE = re.compile(
     rf"""(?:(?<![\w./$}})*~<\]-])|(?<=\s<)|(?<=:-)|(?<=\s-[A-Z]))/\w{_REST}"""
 )
+# An absolute path in quotes, which may contain spaces: `open("/data/my file")`.
 _QUOTED_ABSOLUTE = re.compile(r"""(?<=[\s(=,]["'])/\w[^"'\n$%{]{1,200}""")
+# A path in quotes that starts with ../ or ~/, and may contain spaces: `"../my file"`.
 _QUOTED_RELATIVE = re.compile(r"""(?<=["'])(?:\.\.|~)/[^"'\n$%{]{1,200}""")
+# The path that follows a match of _HOME, as group 1: the `/data` of `"${HOME}"/data`.
 _AFTER_HOME = re.compile(r"[})\"]{0,100}([\w./+-]{0,200})")
+# The variable HOME and a slash, which mean the same as ~/: `$HOME/` or `${HOME}"/`.
 _HOME_VARIABLE = re.compile(r'\$[{(]?HOME[})]?"?/')
+# A path in the home directory: `~/data/a.csv`.
 _IN_HOME = re.compile(rf"(?<!\w)~/{_REST}")
+# A command after which relative paths start elsewhere: `cd src` or `pushd src`.
 _CHANGES_DIRECTORY = re.compile(r"\b(?:cd|pushd)\s")
+# A character that makes a path a pattern, such as the `*` of `*.csv`.
 _WILDCARD = re.compile(r"[*?\[]")
+# A call of git that uses an existing repository: `git log` or `["git", "diff"]`, but
+# not `git clone`.
 _GIT = re.compile(
     r"(?:(?<![\w./-])|(?<=/bin/))git[\"', ]+(?!clone|init|ls-remote|--version)[\w-]"
 )
+# A setting of git that says when to prune: `reflogExpire = never`.
 _GIT_EXPIRY = re.compile(rb"(?im)^\s*\w*expire\w*\s*=")
 GIT_SETTINGS = (".gitconfig", ".config/git/config")  # within ~
 
 
 class _Implied(NamedTuple):
-    """What a text uses without an absolute path."""
+    """The uses of the home directory and of git in a command line or in code."""
 
-    in_home: Sequence[str]
-    has_bare_home: bool
+    in_home: Sequence[str]  # what follows each mention of the home directory
+    has_bare_home: bool  # A shell script uses the home directory itself.
     runs_git: bool
 
 
 class _InCode(NamedTuple):
-    """All that a file spells out, whatever exists."""
+    """The outside paths in the text of one file, whether or not they exist."""
 
     implied: _Implied
-    upward: Sequence[str]
-    has_bare_parent: bool
+    upward: Sequence[str]  # paths that begin with ../
+    has_bare_parent: bool  # It uses .. with no name after it.
     absolute: Sequence[str]
 
 
 def _implied_by(text: str, is_shell: bool) -> _Implied:
     rests = (_AFTER_HOME.match(text, found.end()) for found in _HOME.finditer(text))
     is_bare = is_shell and bool(_SHELL_HOME.search(text))
-    return _Implied([r[1] for r in rests if r], is_bare, bool(_GIT.search(text)))
+    return _Implied(
+        in_home=[rest[1] for rest in rests if rest],
+        has_bare_home=is_bare,
+        runs_git=bool(_GIT.search(text)),
+    )
 
 
 @once_per_text
 def _search(file: str, code: str) -> _InCode:
     is_shell = is_shell_code(file, code)
     code = _COMMENT.sub("", code)
+    bare_parent = _BARE_UP.search(code) or (is_shell and _SHELL_UP.search(code))
+    absolute = _QUOTED_ABSOLUTE.findall(code) + _ABSOLUTE.findall(code)
     return _InCode(
-        _implied_by(code, is_shell),
-        list(dict.fromkeys(_UP.findall(code))),
-        bool(_BARE_UP.search(code) or (is_shell and _SHELL_UP.search(code))),
-        list(dict.fromkeys(_QUOTED_ABSOLUTE.findall(code) + _ABSOLUTE.findall(code))),
+        implied=_implied_by(code, is_shell),
+        upward=list(dict.fromkeys(_UP.findall(code))),
+        has_bare_parent=bool(bare_parent),
+        absolute=list(dict.fromkeys(absolute)),
     )
 
 
 class OutsidePaths:
-    """Collects them for the commands of one call. `home` is what ~ stands for."""
+    """Collects the outside paths of one call's commands, lists and code.
+
+    `home` is what ~ stands for.
+    """
 
     def __init__(self, tree: Tree, home: str, commands: Iterable[str]) -> None:
         self._tree = tree
         self._home = home.rstrip("/")
-        self._above = ""
-        self._is_certain = False
+        self._above = ""  # a path that leads out of the directory through ..
+        self._is_certain = False  # whether the tasks are sure to need that path
         self._home_as = ""  # how the home directory is spelled, if it is
         self._paths: dict[str, None] = {}
-        self.in_code: dict[str, None] = {}  # absolute ones that the line does not name
-        self.is_reading_line = True
+        self.in_code: dict[str, None] = {}  # absolute paths from code and from lists
+        self.is_reading_line = True  # False once the words of the line are all added
         self._runs_git = False
         self._examined: dict[str, set[str]] = {}  # absolute paths, by their folders
         lines = "\n".join(commands)
@@ -141,7 +177,7 @@ class OutsidePaths:
         elif ".." in path and _leads_up(path) and not self._is_certain:
             exists = self._exists_above(path)
             is_argument = mention.extent is Extent.WHOLE and path.startswith("../")
-            # After a cd, the line's reader also guesses that this has failed.
+            # After a cd, mentions.py also guesses the paths for the case that it fails.
             if exists or not (is_guess and self._changes_directory):
                 self._add_above(path, exists or is_argument or mention.is_output)
 
@@ -162,7 +198,10 @@ class OutsidePaths:
     def add_repositories(
         self, sent: Collection[str], environ: Mapping[str, str]
     ) -> None:
-        """After the line and its code: take in what git would use, if they run it."""
+        """Take in the outside paths that git would use, if the tasks run git.
+
+        Call this after the line and its code have been added.
+        """
         if not self._runs_git:
             return
         top = self._tree.top
@@ -192,12 +231,12 @@ class OutsidePaths:
         self._runs_git |= implied.runs_git
 
     def _add_above(self, path: str, is_certain: bool) -> None:
-        if not self._above or is_certain > self._is_certain:
+        if not self._above or (is_certain and not self._is_certain):
             self._above = path
             self._is_certain = is_certain
 
     def _exists_above(self, path: str) -> bool:
-        """Return whether the first name after the dots is there."""
+        """Return whether the first name after the leading ../ of a path exists."""
         found = re.match(r"(?:\.\./)+(?!\.\.$)[^/]+", os.path.normpath(path))
         return found is not None and os.path.lexists(self._tree.full(found[0]))
 
@@ -208,7 +247,7 @@ class OutsidePaths:
         if (
             not self.is_reading_line
             and len(self.in_code) < IN_CODE_MAX
-            and _is_users(path)
+            and _may_be_user_data(path)
         ):
             self.in_code[path] = None
         neighbours = self._examined.setdefault(os.path.dirname(path), set())
@@ -246,7 +285,10 @@ def project_above(directory: str) -> str:
 
 
 def _sets_expiry(settings: str) -> bool:
-    """Return whether git, without a file of settings, may prune what it should keep."""
+    """Return whether a file of git settings says when to prune.
+
+    Without that file, git might prune what the user wants to keep.
+    """
     with suppress(OSError), open(settings, "rb") as file:
         return bool(_GIT_EXPIRY.search(file.read(git_links.FILE_BYTES_MAX)))
     return False
@@ -262,8 +304,11 @@ def _leads_up(path: str) -> bool:
     return (os.path.normpath(path) + "/").startswith("../")
 
 
-def _is_users(path: str) -> bool:
-    """Return whether a path may be data. Outside /tmp, a pattern may be slow."""
+def _may_be_user_data(path: str) -> bool:
+    """Return whether a path may name the user's data.
+
+    A pattern counts only in a scratch folder, since expanding it elsewhere may be slow.
+    """
     if places.is_within_any(path, places.SCRATCH):
         return path not in places.SCRATCH
     return not (
@@ -272,27 +317,26 @@ def _is_users(path: str) -> bool:
 
 
 def _is_software(path: str) -> bool:
-    """Programs and environments are requirements of their own; see survey.py."""
+    """Return whether a path is a program or an environment; survey.py checks those."""
     return path.endswith("/bin/activate") or ("/bin/" in path and is_program(path))
 
 
 def _to_look_for(path: str) -> str:
     """Return what a node must have for an absolute path to mean the same, or ''."""
-    if places.is_within_any(path, OF_EVERY_MACHINE):
-        if not places.is_within_any(path, OF_THE_USER):
+    if places.is_within_any(path, MACHINE_FOLDERS):
+        if not places.is_within_any(path, USER_FOLDERS):
             return ""
     if _WILDCARD.search(path) and not os.path.exists(path):
         path = os.path.dirname(_WILDCARD.split(path)[0])
     there = path
-    while there.strip("/") and not os.path.exists(there):  # It may be written.
+    while there.strip("/") and not os.path.exists(there):  # A task may create it.
         there = os.path.dirname(there)
-    if not there.strip("/") or there in (*places.NODES_FOLDERS, *OF_THE_USER):
+    if not there.strip("/") or there in (*places.NODES_FOLDERS, *USER_FOLDERS):
         return ""
     with suppress(OSError):
         if os.path.isfile(there) and os.path.getsize(there):
-            if places.is_within_any(
-                there, places.SCRATCH
-            ):  # A node's own is unrelated.
+            # A node's own scratch file of the same name would be an unrelated file.
+            if places.is_within_any(there, places.SCRATCH):
                 return there + SAME_FILE + likeness.place_of(there)
             return "" if _is_software(there) else there
         if there != path:

@@ -40,7 +40,7 @@ _REDIRECTION = re.compile(r""">[>|]?[ \t]*(?:"[^"\n]*"|'[^'\n]*'|[^\s;|&<>"'])+"
 
 
 class SpelledPaths(NamedTuple):
-    """Those of one call."""
+    """The paths outside its directory that one call spells out, by where it does so."""
 
     shared: Sequence[str] = ()  # by the line, for all tasks
     in_code: Sequence[str] = ()  # which probably uses only a part of a folder
@@ -132,8 +132,8 @@ class SpellingCollector:
         return "" if is_mere_folder else glob.escape(full)
 
     def _may_be_input(self, path: str) -> bool:
-        if places.is_within_any(path, outside_paths.OF_EVERY_MACHINE):
-            return places.is_within_any(path, outside_paths.OF_THE_USER)
+        if places.is_within_any(path, outside_paths.MACHINE_FOLDERS):
+            return places.is_within_any(path, outside_paths.USER_FOLDERS)
         is_general = is_wide(path, self._home) or _OF_THE_DISTRIBUTION.match(path + "/")
         return not (is_general or places.is_within(self._tree.top, path))
 
@@ -145,7 +145,11 @@ def without_outputs(file: str, code: str) -> str:
 
 
 def _mentions_in(file: str, code: str, home: str) -> Iterator[Mention]:
-    """A wrapper script names the folder of a whole installation, which is no input."""
+    """Yield the outside paths in a file's code.
+
+    Hidden and system folders, and those around the file, count without their contents:
+    a wrapper script names the folder of a whole installation, which is no input.
+    """
     for path in outside_paths.spelled_in(without_outputs(file, code)):
         is_hidden = path.startswith("~/.") or places.is_hidden_in(path, home)
         is_around = places.is_within(file, path)
@@ -158,7 +162,7 @@ def _mentions_in(file: str, code: str, home: str) -> Iterator[Mention]:
 
 
 class _Looks:
-    """The files behind spellings, as they are now."""
+    """The present status of the files that spelled paths refer to."""
 
     def __init__(self, state: str) -> None:
         self.cut_short: list[str] = []  # spellings with too many files
@@ -240,7 +244,10 @@ def changed_outside(site: WorkSite, request: Json) -> Json:
 def _changes(
     before: Mapping[str, int] | None, now: Mapping[str, os.stat_result], listed_us: int
 ) -> Iterator[OutsideChange]:
-    """Without notes, as for a job of version 1.4, go by the times alone."""
+    """Compare files with the versions that were noted when a job was added.
+
+    If none were noted, as for a job of version 1.4, only the times are compared.
+    """
     for path, status in now.items():
         if before is not None and path in before:
             if before[path] != _version(status):

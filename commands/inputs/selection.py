@@ -35,28 +35,33 @@ DIRECTORY_BYTES_MAX, DIRECTORY_ENTRIES_MAX = 100 * MIB, 10_000
 OUTSIDE_MAX = 4  # directories outside the tree that are reported
 LIST_BYTES_MAX = MIB  # a larger file is not searched for the names of other files
 
-# Every machine has its own of these, so a command that names one means the node's.
+# A system path, such as /etc/hosts, or /tmp, / or ~ itself. Every machine has its own,
+# so a command that names one means the node's.
 _SYSTEM = re.compile(
     r"/+(?:(?:s?bin|usr|lib\w*|etc|dev|proc|sys|opt|var|run|boot|snap|nix)(?:/.*)?"
     r"|tmp/*|[./]*)|~/?",
     re.DOTALL,
 )
+# The root, or a directory of installed software, such as /usr/share. A task is assumed
+# not to write there.
 _INSTALLED = re.compile(
     r"/*|/+(?:s?bin|usr|lib\w*|etc|boot|snap|nix)(?:/.*)?", re.DOTALL
 )
-# A line with one of these may pass by a link that it names.
+# A command that may examine a link instead of following it: `find x`, or `[ -L x ]`.
 _LINK_TEST = re.compile(r"\bfind\s|(?:\[|\btest|!)\s+-[Lh]\s")
+# A path that the kernel provides, such as /dev/null or /proc/1, but not /dev/shm.
 _DEVICE = re.compile(r"/+(?:dev(?!/shm)|proc|sys)(?:/|$)")
 
 
 class _TooLarge(Exception):
-    pass
+    """A named directory exceeds DIRECTORY_BYTES_MAX or DIRECTORY_ENTRIES_MAX."""
 
 
 class Selector:
-    """Applies the rules to one tree, for some commands. `home` is what ~ stands for.
+    """Applies the rules above to one tree, for some commands.
 
-    Without `privacy` nothing is withheld, as for tasks that could not notice the lack.
+    `home` is what ~ stands for. Without `privacy` no file is withheld, which is for
+    tasks that have no means of noticing that one is missing.
     """
 
     def __init__(
@@ -68,31 +73,36 @@ class Selector:
         sends_folders: bool = True,
     ) -> None:
         self._sends_folders = sends_folders
-        self.unsent_folders: set[str] = set()  # otherwise: those that were named
+        self.unsent_folders: set[str] = set()  # named, but `sends_folders` is false
         self.tree = tree
         self._privacy = privacy
         self._home = home
         lines = "\n".join(commands)
         self._shell_options = [option for option in SHELL_OPTIONS if option in lines]
         self._tests_for_links = bool(_LINK_TEST.search(lines))
+        # Outside the tree:
         self.outside: dict[str, None] = {}  # directories that the command may write to
-        self.beyond: set[str] = set()  # all paths and patterns outside that it names
-        self.listed_outside: dict[Mention, None] = {}  # what its lists name there
+        self.named_outside: set[str] = set()  # all paths and patterns that it names
+        self.listed_outside: dict[Mention, None] = {}  # what its lists of files name
+        # Inside the tree:
         self._forced: list[str] = []  # the directories of --send
         self._forced_files: set[str] = set()
         self._walked: dict[str, FileChoice] = {}  # by directory
-        self._named: set[str] = set()  # by the line, which is sure to go there
-        self._asked: set[str] = set()  # links that it may stop at, and --send
+        self._named: set[str] = set()  # paths that the line is sure to follow
+        # Named links that the line may or may not follow, and the paths of --send.
+        self._maybe_followed: set[str] = set()
 
     def reach(self, path: str, runs_code: bool) -> Reach:
         """Return whether the command would follow the last link before a path."""
-        way = [*parents(path), path] if self.tree.followed else []
-        links = [index for index, each in enumerate(way) if each in self.tree.followed]
-        if links and not self._named.isdisjoint(way[links[-1] :]):
+        steps = [*parents(path), path] if self.tree.followed else []
+        links = [
+            index for index, each in enumerate(steps) if each in self.tree.followed
+        ]
+        if links and not self._named.isdisjoint(steps[links[-1] :]):
             # Another part of the line may have come upon it from above.
-            is_walked = any(each in self._walked for each in ["", *way[: links[-1]]])
+            is_walked = any(each in self._walked for each in ["", *steps[: links[-1]]])
             return Reach.POSSIBLE if is_walked else Reach.NAMED
-        if links and not runs_code and self._asked.isdisjoint(["", *way]):
+        if links and not runs_code and self._maybe_followed.isdisjoint(["", *steps]):
             return Reach.UNLIKELY
         return Reach.POSSIBLE
 
@@ -107,7 +117,7 @@ class Selector:
             matches = map(self.tree.locate, self.tree.glob(path))
             locations = list(filter(self._may_exist, matches))
         for location in locations:
-            self._asked.add(location.path)
+            self._maybe_followed.add(location.path)
             if self._privacy and not is_guess:
                 self._privacy.allow(self.tree.full(location.path), is_sent=True)
             if location.is_directory:
@@ -125,7 +135,7 @@ class Selector:
 
     def force_outside(self, path: str) -> None:
         """Note a path or a pattern outside the tree that --send names."""
-        self.beyond.add(path)
+        self.named_outside.add(path)
         self._allow_outside(path, is_pattern=False, is_sent=True)
         self._allow_outside(path, is_pattern=True, is_sent=True)
 
@@ -153,7 +163,7 @@ class Selector:
         except Outside:
             full = os.path.join(self.tree.top, os.path.expanduser(mention.path))
             if mention.extent is Extent.WHOLE or not os.path.isdir(full):
-                self.beyond.add(mention.path)
+                self.named_outside.add(mention.path)
             if _is_spelled_out(mention):
                 self._allow_outside(mention.path, mention.is_pattern, is_sent=False)
             if self._is_missed(mention):
@@ -165,7 +175,7 @@ class Selector:
                 self.outside.update(dict.fromkeys(_written_directory(mention)))
 
     def _is_missed(self, mention: Mention) -> bool:
-        """Return whether a path outside the tree probably means something here."""
+        """Return whether a task would probably miss a path outside the tree."""
         path = mention.path
         if mention.extent is not Extent.WHOLE or _SYSTEM.fullmatch(path):
             return False
@@ -211,7 +221,7 @@ class Selector:
         may_stop = location.is_directory or self._tests_for_links
         is_link = location.path in self.tree.followed
         if is_link and may_stop and not mention.path.endswith(("/", "/.")):
-            self._asked.add(location.path)
+            self._maybe_followed.add(location.path)
         else:
             self._named.add(location.path)
         if not location.is_directory:
@@ -257,8 +267,8 @@ class Selector:
 
     def _note_links(self, location: Location) -> None:
         if self._privacy and (location.via or location.path in self.tree.followed):
-            way = map(self.tree.full, [*location.via, location.path])
-            self._privacy.credentials.note_links(way)
+            steps = map(self.tree.full, [*location.via, location.path])
+            self._privacy.credentials.note_links(steps)
 
     def _add_directory(self, choice: FileChoice, location: Location) -> None:
         path = location.path
@@ -374,7 +384,7 @@ class Selector:
 
 
 def _is_spelled_out(mention: Mention) -> bool:
-    """Return whether the line names the files, unlike ~/.ssh/$name."""
+    """Return whether the line itself says which files; ~/.ssh/$name does not."""
     return not (mention.is_pattern and mention.extent is Extent.GUESS)
 
 

@@ -55,25 +55,12 @@ async def map_(call: Call) -> int:
     _check_halt(call, options, len(sweep.rows))
     home = building.home_of(call, options)
     prefix = building.name_prefix(sweep.command, home)
-    resumes = "--resume" in options
     earlier = await _earlier_tasks(call, options, prefix, home)
     may_split = not (earlier or "--no-wait" in options)
     built = await building.build(call, options, sweep, bool(earlier), may_split)
-    continuation = afresh = Continuation(lookup.listing(call), {}, {})
-    if earlier:
-        continuation = await resuming.continue_from(
-            call, earlier, built, sweep, reruns_missing=not resumes
-        )
-    _warn_of_outdated(call, continuation.outdated)
-    if continuation.reused or (resumes and continuation.replaced):
-        earlier = continuation.earlier
-        label = str(earlier[0].label)
-        _explain(call, earlier[0].label.name, continuation, options)
-        await resuming.warn_of_regrouping(call, earlier, sweep)
-    else:
-        name = options.name or building.new_name(call, prefix)
-        label = building.label_for(call, name)
-        continuation = afresh
+    continuation, label = await _choose_job(
+        call, options, sweep, built, earlier, prefix
+    )
     del earlier, sweep
     rows = [row for row in range(len(built.tasks)) if row not in continuation.reused]
     if rows:
@@ -93,7 +80,10 @@ async def map_(call: Call) -> int:
 
 
 def _check_halt(call: Call, options: Options, count: int) -> None:
-    """The queue would forget cancelled tasks at once, and a retry would miss them."""
+    """Refuse --halt for more tasks than the queue remembers.
+
+    The queue would forget cancelled tasks at once, and a retry would miss them.
+    """
     if "--halt" in options and count > call.core.queue.keep:
         raise UsageError(
             f"--halt takes at most {call.core.queue.keep:,} tasks. "
@@ -114,6 +104,34 @@ async def _earlier_tasks(
     )
 
 
+async def _choose_job(
+    call: Call,
+    options: Options,
+    sweep: values.Values,
+    built: BuiltTasks,
+    earlier: TaskList,
+    prefix: str,
+) -> tuple[Continuation, str]:
+    """Decide whether the map continues an earlier job or starts a new one.
+
+    Return how its rows relate to the `earlier` tasks, and the label for new tasks.
+    """
+    resumes = "--resume" in options
+    continuation = afresh = Continuation(lookup.listing(call), {}, {})
+    if earlier:
+        continuation = await resuming.continue_from(
+            call, earlier, built, sweep, reruns_missing=not resumes
+        )
+    _warn_of_outdated(call, continuation.outdated)
+    if continuation.reused or (resumes and continuation.replaced):
+        label = continuation.earlier[0].label
+        _explain_continuation(call, label.name, continuation, options)
+        await resuming.warn_of_regrouping(call, continuation.earlier, sweep)
+        return continuation, str(label)
+    name = options.name or building.new_name(call, prefix)
+    return afresh, building.label_for(call, name)
+
+
 async def _run_job(
     call: Call,
     options: Options,
@@ -129,7 +147,9 @@ async def _run_job(
     built.tasks.clear()
     waits = "--no-wait" not in options
     added: list[Record] = []
-    earlier, reused, replaced = continuation[:3]
+    earlier = continuation.earlier
+    reused = continuation.reused
+    replaced = continuation.replaced
     with notification:
         kept = (earlier.keys[index] for index in reused.values())
         later = 0 if built.rest is None else built.rest.remaining
@@ -141,7 +161,9 @@ async def _run_job(
             in_place = built.reply.copies.in_place_bytes or "--pipepart" in options
             _say_on_interrupt(call, name, bool(in_place))
         if built.rest is None and (new or not count):
-            added = await add_to_queue(call, new, not waits, is_followed=waits)
+            added = await add_to_queue(
+                call, new, wait_for_files=not waits, is_followed=waits
+            )
     if not waits:
         if count:
             call.line(name)
@@ -161,7 +183,7 @@ async def _run_job(
 
 
 async def resume_map(call: Call, records: TaskList, name: str, count: int) -> int:
-    """Continue a map after an update."""
+    """Continue waiting for a map after this node has restarted for an update."""
     _say_on_interrupt(call, name, records[0].needs.data.is_large)
     keys = list(call.core.queue.labels.get(records[0].label, ()))
     return await _finish_map(call, records, Label(name), count, keys, None)
@@ -185,22 +207,27 @@ async def _finish_map(
     keys: list[str],
     built: BuiltTasks | None,
 ) -> int:
-    """Wait for the tasks of a map. `keys` are those that the shell then knows about."""
+    """Print the outputs of a map as its tasks finish, and return its exit code.
+
+    Afterwards the tasks in `keys` count as waited for by the shell. `built` is None if
+    the call was resumed after an update.
+    """
     name = job.name
-    complaints = hints.MissingFileErrors()
+    missing_files = hints.MissingFileErrors()
     is_resumed = built is None
     summary = Summary(
         call, call.bookmark.start.jobs if is_resumed else [job], is_map=True
     )
     if is_resumed:
         await summary.catch_up(records)
-    observers = wait.Observers(complaints.read, summary)
+    observers = wait.Observers(missing_files.read, summary)
     call.bookmark.ends_as("map", lambda: {"name": name, "count": count})
     problems = await wait.attend(call, records, BOTH, observers=observers)
     call.forget(keys)
     code = await causes.report_failures(call, problems)
     if built is not None:
-        await give_hint(call, built, "".join(keys[:1]), problems, complaints)
+        first_key = keys[0] if keys else ""
+        await give_hint(call, built, first_key, problems, missing_files)
     failed = sum(state is State.FAILED for state in problems.states())
     if failed == count == 1 and "*" in problems[0].value:
         call.err(f"the value was {problems[0].value} itself. Does any file match it?")
@@ -215,7 +242,7 @@ async def _finish_map(
 
 
 def _name_groups(call: Call, problems: TaskList, count: int) -> None:
-    """Name the values of failed tasks that have several, unless a title has done so."""
+    """Print the values of failed tasks that have several, unless already shown."""
     states = enumerate(problems.states())
     failed = (problems[index] for index, state in states if state is State.FAILED)
     for record in islice(failed, causes.CAUSES_SHOWN):
@@ -244,8 +271,8 @@ def _in_order(
             records.append(next(new))
             continue
         _, key, state = earlier.head(reused[row])
-        is_home = state is State.DONE and key not in call.core.deliveries.away
-        if not (skips_done and is_home):
+        is_delivered = state is State.DONE and key not in call.core.deliveries.away
+        if not (skips_done and is_delivered):
             records.add_from(earlier, [reused[row]])
     return records
 
@@ -253,7 +280,7 @@ def _in_order(
 def _warn_of_outdated(call: Call, records: Sequence[Record]) -> None:
     if records:
         ids = " ".join(record.shown for record in records[:3])
-        target = records[0].label.name if records[3:] else ids
+        target = records[0].label.name if len(records) > 3 else ids
         tasks = counted(len(records), "unfinished task")
         call.err(
             f"an earlier map of this command has {tasks} with other inputs or options. "
@@ -261,9 +288,10 @@ def _warn_of_outdated(call: Call, records: Sequence[Record]) -> None:
         )
 
 
-def _explain(
+def _explain_continuation(
     call: Call, name: str, continuation: Continuation, options: Options
 ) -> None:
+    """Tell the user which earlier tasks the map attaches to or skips."""
     resumes = "--resume" in options
     unit = "task" if "--max-args" in options or "--pipepart" in options else "value"
     reused = continuation.reused.values()
