@@ -77,9 +77,10 @@ async def add_to_queue(
 ) -> list[Record]:
     """Add tasks, all or none, and return their records. The list is used up.
 
-    With `wait_for_files`, it returns once their inputs are on a second machine. Tasks
-    that are `is_tied` to the caller are deleted if it leaves before that. `is_quiet`
-    omits the warnings. If the add `is_followed` by a wait, that names the obstacles.
+    With `wait_for_files`, it returns once their inputs are on a second machine. With
+    `is_tied`, the tasks are deleted if the caller leaves before that. `is_quiet` omits
+    all warnings. `is_followed` omits the warning about tasks that cannot start, because
+    the wait that follows will give it.
     """
     core = call.core
     if not tasks:
@@ -108,7 +109,7 @@ async def add_to_queue(
     added = [record for record in map(core.queue.records.get, acked.keys) if record]
     if is_tied or is_quiet or is_followed:
         return added
-    said = {""}
+    said = {""}  # A task that can start has '' as its obstacle.
     for record in added[-CHECKED_MAX:]:
         obstacle = reasons.impossible(core, record)
         if obstacle not in said:

@@ -33,7 +33,7 @@ _MODULE_SUFFIXES = ("", ".py", ".pm", ".rb", ".js", ".lua")
 
 
 class Extent(Enum):
-    """How much a candidate asks for."""
+    """How much of what is at a mentioned path a task is sent."""
 
     WHOLE = "a file, or a directory with all that is in it"
     ENTRY = "a file, or a directory without its contents"
@@ -91,6 +91,8 @@ def _unquoted_wildcards(word: str) -> str:
 
 
 class _MentionReader:
+    """Collects the paths that a command line may use, and follows its `cd` commands."""
+
     def __init__(self, variables: Mapping[str, str]) -> None:
         self.paths: dict[Mention, None] = {}
         self.runs_code = self.reads_lists = False

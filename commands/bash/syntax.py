@@ -65,7 +65,7 @@ class Command:
 
     @property
     def all_words(self) -> list[str]:
-        """Its words, the values that it assigns and the words of its redirections."""
+        """The command's words, assigned values and redirection targets."""
         values = [value for _, value in self.assignments]
         return [*self.words, *values, *(item.word for item in self.redirections)]
 
@@ -132,6 +132,8 @@ def _parse(text: str, spots: Mapping[int, PlaceholderMatch]) -> CommandLine:
 
 
 class _Parser(Scanner):
+    """Splits a command line into its simple commands."""
+
     def __init__(self, text: str, spots: Mapping[int, PlaceholderMatch]) -> None:
         super().__init__(text, spots)
         self.commands: list[Command] = []

@@ -45,13 +45,15 @@ class OutputUnavailable(Refused):
 
 
 class _Gap(NamedTuple):
+    """A task whose output could not be printed."""
+
     position: int  # among the tasks of the command
     title: str
     shown: str
 
 
 class Gaps:
-    """What is missing from the output of one command."""
+    """The outputs that one command could not print, with the cause of each."""
 
     def __init__(self) -> None:
         self._gaps: dict[tuple[str, Cause], list[_Gap]] = {}

@@ -23,7 +23,9 @@ if TYPE_CHECKING:
     from cluster.core import Core
 
 SLOWER_SHARE = 0.8  # of another machine's speed; a smaller difference explains nothing
-SEARCHED_MAX, JOBS_MAX = 2000, 5  # of the unfinished ones, to explain an idle machine
+# To explain an idle machine, at most so many unfinished tasks and jobs are searched.
+SEARCHED_MAX = 2000
+JOBS_MAX = 5
 _IT_LACKS = "it lacks "  # begins an objection that rests on an earlier run
 _PRESENT = {
     "was ": "is ",
@@ -34,7 +36,7 @@ _PRESENT = {
 
 
 class IdleReason(NamedTuple):
-    """What follows the name of an idle machine, in full and where room is short."""
+    """Why a machine is idle, in a full wording and a short one."""
 
     full: str
     brief: str
@@ -107,7 +109,10 @@ class Idleness:
                     self._current[worker.name] = idle_reason
 
     def explain(self, record: Record, active: set[str]) -> dict[IdleReason, list[str]]:
-        """Group all but the `active` machines by excuse, given a task of the job."""
+        """Group all but the `active` machines by why they are idle for a job.
+
+        `record` is any task of that job.
+        """
         core = self._core
         self.watch()
         idle_reasons = {

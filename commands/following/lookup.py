@@ -32,7 +32,7 @@ _WITH_VALUE = re.compile(r"([^[]+)\[(.*)\]", re.DOTALL)
 
 
 class Match(NamedTuple):
-    """What one word means."""
+    """The tasks that one of a user's words refers to."""
 
     records: TaskList
     job: str  # the job's label, or "" if the word means a single task

@@ -57,21 +57,27 @@ OnStderr = Callable[[bytes], None]  # is shown each piece that is printed
 
 ANSWER_S = 5.0  # a working node sends a piece within this time, even at 26 kbit/s
 # A running task is asked for new output at intervals that double between these two.
-POLL_FIRST_S, POLL_MAX_S = 0.1, 0.5
-PAUSE_PER_ANSWER = 5  # A machine that crawls must not spend all its time on answering.
-SAME_ERRORS_S = 3.0  # Only a task that has ended is known to repeat another's errors.
-COMPILING_S = 20.0  # for which a compiler's messages may wait for its end
+POLL_FIRST_S = 0.1
+POLL_MAX_S = 0.5
+# The pause after an answer is this many times as long as the answer took, so that a
+# slow machine does not spend all its time on answering.
+PAUSE_PER_ANSWER = 5
+# After a failed task, the next one's output is held back for this long. If it ends
+# meanwhile with the same errors, they are not printed again.
+SAME_ERRORS_S = 3.0
+COMPILING_S = 20.0  # how long a compiler's output is held back, unless it ends
 UNKNOWN_SIZE = -1
 RETURN_S = 10.0  # a node that has restarted or lost its link is back within this time
 
 
-class _Progress:
+class _StreamPosition:
     """How far one stream has been read and printed."""
 
     def __init__(self, printed: int = 0, digest: str = "") -> None:
         self.offset = 0  # in the current run's output
-        self._printed, self._printed_hash = printed, sha256()  # by all runs
-        self._digest = digest  # replaces that hash until it is known; see `mark`
+        self._printed = printed  # bytes, by all runs
+        self._printed_hash = sha256()  # of those bytes
+        self._digest = digest  # an earlier call's `mark`; replaces that hash at first
         self._repeated_hash = sha256()  # of the current run's output up to `_printed`
 
     @property
@@ -80,22 +86,27 @@ class _Progress:
         return self.offset < self._printed
 
     def mark(self) -> tuple[int, str]:
-        """Return the arguments with which another call can continue."""
+        """Return how many bytes were printed and their digest, for a later call."""
         return self._printed, self._digest or self._printed_hash.hexdigest()
 
     def restart(self) -> None:
         """Continue with another run of the task."""
-        self.offset, self._repeated_hash = 0, sha256()
+        self.offset = 0
+        self._repeated_hash = sha256()
 
     def take(self, data: bytes) -> bytes | None:
-        """Return the part of a piece that is new; None if it contradicts the past."""
+        """Return the part of a piece that has not been printed yet.
+
+        Return None if this run's output differs from what earlier runs have printed.
+        """
         repeated = data[: max(self._printed - self.offset, 0)]
         self._repeated_hash.update(repeated)
         self.offset += len(repeated)
         if repeated and not self.is_behind:
             if self._repeated_hash.hexdigest() != self.mark()[1]:
                 return None
-            self._digest, self._printed_hash = "", self._repeated_hash.copy()
+            self._digest = ""
+            self._printed_hash = self._repeated_hash.copy()
         new = data[len(repeated) :]
         self._printed_hash.update(new)
         self._printed += len(new)
@@ -116,11 +127,11 @@ class OutputPrinter:
     ) -> None:
         self.is_caught_up = False  # everything printed so far has been passed on
         self.is_complete = False  # and the run that counts has ended
-        self.follows_failure = False  # of another task, whose errors it may repeat
-        self.may_hold_back = not call.caller.is_terminal(1)  # see `_is_on_probation`
-        self.is_spoiled = False  # stdout has a part that the run that counts lacks
+        self.follows_failure = False  # An earlier task of this wait has failed.
+        self.may_hold_back = not call.caller.is_terminal(1)  # see `_hold_back`
+        self.is_spoiled = False  # stdout has a replaced run's differing output
         self.missing: list[OutputUnavailable] = []  # the streams that were skipped
-        self.is_patient = True  # it waits for a node that has just left
+        self.is_patient = True  # whether to wait for a node that has just left
         self._call = call
         self._streams = streams
         self._on_stderr = on_stderr
@@ -128,15 +139,19 @@ class OutputPrinter:
         self._attempt = 1 if from_first_attempt else _attempt_of(record.telling_run())
         # Between two runs, `_run_key` is '' and `_latest_key` keeps the earlier one.
         self._run_key = self._latest_key = _due_run(record, self._attempt)
-        self._progress = {which: _Progress() for which, _ in streams}
+        self._progress = {which: _StreamPosition() for which, _ in streams}
         self._followed_at = call.core.now  # since when that run is the current one
         # Most tasks of a map end before the first poll, which spares their workers.
         self._poll_s = POLL_FIRST_S
         self.poll_at = call.core.now + POLL_FIRST_S
 
     def place(self) -> WaitPosition:
-        """Return how far it has come, for `continue_from`."""
-        marks = {w: each.mark() for w, each in self._progress.items() if each.mark()[0]}
+        """Return how much of this task has been printed, for `continue_from`."""
+        marks = {}
+        for which, progress in self._progress.items():
+            printed, digest = progress.mark()
+            if printed:
+                marks[which] = printed, digest
         return WaitPosition(
             run=self._latest_key, marks=marks, is_spoiled=self.is_spoiled
         )
@@ -146,13 +161,14 @@ class OutputPrinter:
         self._run_key = self._latest_key = place.run
         self._attempt = _attempt_of(place.run)
         self.is_spoiled = place.is_spoiled
-        self._progress.update((w, _Progress(*mark)) for w, mark in place.marks.items())
+        for which, (printed, digest) in place.marks.items():
+            self._progress[which] = _StreamPosition(printed, digest)
 
     async def print_more(self, record: Record) -> bool:
         """Print the next piece of each stream. Say whether to call again at once."""
         now = self._call.core.now
         run = record.runs.get(self._run_key)
-        next_key, is_retry = self._sequel(record)
+        next_key, is_retry = self._next_run(record)
         if self._is_forgotten(record):
             return False
         is_replaced = next_key != self._run_key and not is_retry
@@ -214,15 +230,17 @@ class OutputPrinter:
             self.poll_at = self._call.core.now + QUICK_S
         elif submitter and submitter.lacks_neighbours:  # A build has many such calls.
             self.poll_at = max(self.poll_at, self._followed_at + COMPILING_S)
-        elif self._is_on_probation(record, run):
+        elif self._may_fail_without_counting(record, run):
             self.poll_at = max(self.poll_at, self._followed_at + QUICK_S)
         elif self.follows_failure:
             self.poll_at = max(self.poll_at, self._followed_at + SAME_ERRORS_S)
 
-    def _is_on_probation(self, record: Record, run: Run) -> bool:
-        """Return whether output is held back, because a quick failure would not count.
+    def _may_fail_without_counting(self, record: Record, run: Run) -> bool:
+        """Return whether a quick failure of this run might be repeated elsewhere.
 
-        A person can tell the output of two runs apart, and a program cannot.
+        That is so if it uses the programs of another system. Its output is then held
+        back from a program, which unlike a person cannot tell the output of two runs
+        apart.
         """
         submitter = record.needs.submitter
         worker = self._call.core.scheduler.workers.get(run.worker)
@@ -287,7 +305,8 @@ class OutputPrinter:
         return None
 
     def _begin_again(self, record: Record, which: str, kind: str) -> None:
-        self._progress[which] = _Progress()
+        """Print a stream from its start, since it differs from what was printed."""
+        self._progress[which] = _StreamPosition()
         if kind == "O":
             what = "runs again; its new output follows"
             if record.runs[self._run_key].is_sealed:
@@ -297,7 +316,7 @@ class OutputPrinter:
             caller = self._call.caller
             self.is_spoiled = not (caller.is_terminal(1) or record.needs.merges_output)
 
-    def _sequel(self, record: Record) -> tuple[str, bool]:
+    def _next_run(self, record: Record) -> tuple[str, bool]:
         """Return the run to print after this one, and whether it is a new attempt."""
         if self._run_key == record.telling_run():
             return self._run_key, False
@@ -312,10 +331,11 @@ class OutputPrinter:
             self._attempt = _attempt_of(self._run_key) + 1
             if any(progress.offset for progress in self._progress.values()):
                 self._call.err(f"{title(record)} runs again; its new output follows")
-            self._progress = {which: _Progress() for which in self._progress}
+            self._progress = {which: _StreamPosition() for which in self._progress}
         for progress in self._progress.values():
             progress.restart()
-        self._run_key, self._followed_at = run_key, self._call.core.now
+        self._run_key = run_key
+        self._followed_at = self._call.core.now
         self._latest_key = run_key or self._latest_key
         self.poll_at = min(self.poll_at, self._followed_at + POLL_FIRST_S)
         self.is_caught_up = self.is_complete = False
@@ -327,7 +347,8 @@ def _due_run(record: Record, attempt: int) -> str:
     current = record.telling_run() or ""
     earlier = range(attempt, _attempt_of(current))
     failed = [key for key in record.runs if _has_failed(record, key)]
-    # Of an attempt's failures the last one counts: it has checked the others.
+    # If an attempt has several failed runs, the last one counts: it was run to find
+    # out whether the machines of the others were at fault.
     last = {_attempt_of(key): key for key in sorted(failed, key=run_order)}
     is_printed = current in failed and _attempt_of(current) < attempt
     due = (key for number, key in last.items() if number in earlier)
@@ -400,7 +421,7 @@ async def read_piece(
     size, digest = content
     if offset >= size:
         return b"", size
-    worker = _successor(call.core, run)
+    worker = _current_writer(call.core, run)
     piece = await _read_stored(
         call, Content(size, digest), worker or run.worker, offset
     )
@@ -418,7 +439,7 @@ async def read_piece(
     raise OutputUnavailable(record, which, gaps.DROPPED if answer else away)
 
 
-def _successor(core: Core, run: Run) -> str:
+def _current_writer(core: Core, run: Run) -> str:
     """Return the writer that a run's node has now, or '' if it is not present."""
     if run.worker in core.members.present:
         return run.worker
@@ -434,7 +455,8 @@ async def _read_stored(
     call: Call, content: Content, worker: str, offset: int
 ) -> bytes | None:
     """Return a piece of a finished output. It is copied here first, if it fits."""
-    role, (size, digest) = call.role, content
+    role = call.role
+    size, digest = content
     contents = role.store.contents
     disk = role.store.disk
     if size > SMALL_BYTES and digest not in contents.held:

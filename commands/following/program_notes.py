@@ -18,7 +18,7 @@ ADVICE = "If the version matters, add --programs mine, or see: leoronic_doctor"
 
 
 class ProgramNotes:
-    """Another machine's own builds, and programs that were replaced on this one."""
+    """Reports other builds of programs on workers, and programs replaced here."""
 
     def __init__(self, call: Call) -> None:
         self._call = call
@@ -69,8 +69,9 @@ class ProgramNotes:
         from commands.software.replaced import replaced_programs  # Few waits need it.
 
         variables = record.needs.file(VARIABLES_NAME)
-        about = label, record.home.directory, submitter.listed_us * 1000
-        request = [*about, submitter.builds, variables and variables.digest]
+        digest = variables.digest if variables else None
+        since_ns = submitter.listed_us * 1000
+        request = [label, record.home.directory, since_ns, submitter.builds, digest]
         return list(
             await remote_work.run_on(call, call.ghost, replaced_programs, request)
         )

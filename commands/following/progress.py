@@ -34,7 +34,8 @@ LEARNING_S = 1.0  # for which `why` reads finished tasks; the first ones matter 
 BAR_CHARS, BAR_CHARS_MIN = 20, 5
 TEXT_CHARS_MIN = 20  # before the advice, on a narrow terminal
 EXPLAINED_MAX = 10  # lines of waiting tasks that are examined in one update
-MAY_LEAVE, MUST_STAY = "this machine may be switched off", "keep this machine on"
+MAY_LEAVE = "this machine may be switched off"
+MUST_STAY = "keep this machine on"
 MUST_STAY_FOR_NOW = "keep this machine on for now"
 MAY_MOSTLY_LEAVE = "may be switched off, but other file types may wait"
 # The same two, if the job would depend on machines that forget it with the power.
@@ -143,7 +144,7 @@ class Progress:
             size = format_size(sum(_result_bytes(record) for record in left))
             return f"receiving the results of {counted(len(left))}: {size}"
         advice = self._advice(unfinished)
-        tail = advice and f"  {advice}"
+        tail = f"  {advice}" if advice else ""
         room = max(self._call.caller.columns - 1 - len(tail), TEXT_CHARS_MIN)
         fetchers = fetches.fetchers_for(core, unfinished)
         if not fetchers and (self._total == 1 or not is_running):

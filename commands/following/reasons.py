@@ -426,7 +426,7 @@ def unequipped(core: Core, record: Record) -> str:
         if not closed:
             machines.setdefault(objection, []).append(worker.name)
         if pairing.is_at_home:
-            home = closed and f"{worker.name}: {shown_objection(core, closed)}"
+            home = f"{worker.name}: {shown_objection(core, closed)}" if closed else ""
     clauses = [f"{listed(names, 3)}: {text}" for text, names in machines.items()]
     return "; ".join(filter(None, [*clauses[:PROBLEMS_SHOWN], home])) if clauses else ""
 

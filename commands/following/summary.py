@@ -2,7 +2,7 @@
 
     24 done in 20s: laptop 12, old2 12; old3 lacks convert
 
-To fit the terminal, excuses are shortened first, and then names give way to counts.
+To fit the terminal, reasons are shortened first, and then names give way to counts.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ class JobShares:
         self._shares: Counter[str] = Counter()
         self._first: Record | None = None
         self._end = 0.0
-        self._copies = 0  # that have finished first
+        self._copies = 0  # sealed copies that have finished first
 
     def count(self, record: Record) -> None:
         """Add a task whose outcome is final."""
@@ -113,7 +113,8 @@ class JobShares:
         self._outcomes[outcome] += 1
         if "exit" in run and "node" in run:
             self._shares[run["node"]] += 1
-            self._copies += "original" in run
+            if "original" in run:
+                self._copies += 1
         self._first = min(self._first or record, record)
         self._end = max(self._end, run.get("end", 0.0))
 

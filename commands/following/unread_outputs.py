@@ -31,7 +31,7 @@ ASKED_MAX = 5000  # keys in one request, which must fit a frame
 
 
 class _Due(NamedTuple):
-    """A large output to copy."""
+    """A large output that is to be copied to this node before it is printed."""
 
     key: str
     content: Content
@@ -98,7 +98,8 @@ class UnreadOutputs:
 
     async def _copy(self, due: _Due) -> None:
         """Copy one output, unless the copies would take half of the free space."""
-        role, (size, digest) = self._call.role, due.content
+        role = self._call.role
+        size, digest = due.content
         contents = role.store.contents
         if due.key not in self._reader.unread or digest in contents.held:
             return

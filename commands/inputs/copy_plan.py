@@ -55,7 +55,7 @@ class CallFiles(NamedTuple):
 
 
 class CopyPlan(NamedTuple):
-    """The decision. Sizes are in bytes."""
+    """Which inputs are copied and which are read in place. Sizes are in bytes."""
 
     is_large: bool = False
     divisible: Collection[str] = ()  # paths; see LargeData

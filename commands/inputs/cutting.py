@@ -17,7 +17,9 @@ from commands.port.wording import quoted
 
 # Without --block: enough pieces to keep a few machines busy to the end, each of which
 # is worth a task and crosses a 100 Mbit network within seconds.
-USUAL_COUNT, BLOCK_BYTES_MIN, BLOCK_BYTES_MAX = 64, 64 << 10, 64 << 20
+USUAL_COUNT = 64
+BLOCK_BYTES_MIN = 64 << 10
+BLOCK_BYTES_MAX = 64 << 20
 READ_BYTES = 1 << 20  # at once; also the sample from which the file's type is guessed
 _UNPACKERS = {  # by how a file begins
     rb"\x1f\x8b\x08|\x1f\x9d": "gzip -dc",
@@ -35,7 +37,8 @@ _WIDE_ENCODINGS = {  # A cut after a newline's first byte would split that chara
     rb"(?:[\t-~]\0){8}": "UTF-16LE",
     rb"(?:\0[\t-~]){8}": "UTF-16BE",
 }
-_FASTQ, _FASTA = re.compile(rb"@.*\n.*\n\+"), re.compile(rb">.*\n[A-Za-z*-]+\r?\n")
+_FASTQ = re.compile(rb"@.*\n.*\n\+")
+_FASTA = re.compile(rb">.*\n[A-Za-z*-]+\r?\n")
 _QUOTED_CELL = re.compile(rb'(?m)(?:^|[,;\t])(?:"[^"]*")+')
 
 
@@ -166,7 +169,8 @@ class Cutter:
             )
         is_large = self._size > 2 * self._block_bytes + BLOCK_BYTES_MIN
         if self._count == 1 and is_large and not rules.records:
-            sign = rules.record_start and f" that begins with {rules.record_start}"
+            start = rules.record_start
+            sign = f" that begins with {start}" if start else ""
             return f"{name} stays one piece, since it has no further line{sign}"
         if self._count <= 1 or rules.record_start or rules.record_lines > 1:
             return ""

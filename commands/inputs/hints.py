@@ -24,7 +24,8 @@ from node.running.environment import not_found_in
 from records.record import Record
 from records.submitter import DIRECTORY_NAME, PROGRAM, requirement
 
-COMPLAINTS_MAX, COMPLAINT_BYTES_MAX = 20, 5000
+ERROR_LINES_MAX = 20  # lines about missing files that are kept
+ERROR_LINE_BYTES_MAX = 5000
 _MISSING = re.compile(
     rb"No such file|[Cc]an(?:not|'t) open|: (?:[Cc]ommand )?not found"
 )
@@ -42,29 +43,31 @@ class MissingFileErrors:
 
     def read(self, stderr: bytes) -> None:
         """Look through a piece of a task's stderr."""
-        if len(self.lines) < COMPLAINTS_MAX and _MISSING.search(stderr):
-            lines = islice(filter(_MISSING.search, stderr.splitlines()), COMPLAINTS_MAX)
-            self.lines += (os.fsdecode(line[:COMPLAINT_BYTES_MAX]) for line in lines)
+        if len(self.lines) < ERROR_LINES_MAX and _MISSING.search(stderr):
+            lines = islice(
+                filter(_MISSING.search, stderr.splitlines()), ERROR_LINES_MAX
+            )
+            self.lines += (os.fsdecode(line[:ERROR_LINE_BYTES_MAX]) for line in lines)
 
 
 async def success_hint(
-    call: Call, reply: ChosenInputs, complaints: MissingFileErrors
+    call: Call, reply: ChosenInputs, missing_files: MissingFileErrors
 ) -> str:
     """Return what to add if tasks succeeded although they missed a file, or ''.
 
     A pipeline such as `cat "$f" | wc -l` does that.
     """
     since = reply.chosen_at  # A newer file may be a result.
-    hint = await _unsent_hint(call, call.cwd, reply, complaints.lines, since)
+    hint = await _unsent_hint(call, call.cwd, reply, missing_files.lines, since)
     return hint and MAY_BE_WRONG + hint
 
 
 async def program_hint(
-    call: Call, shell: Shell | None, record: Record, complaints: MissingFileErrors
+    call: Call, shell: Shell | None, record: Record, missing_files: MissingFileErrors
 ) -> str:
     """Return a warning if a task for one machine missed a program that is here."""
     submitter = record.needs.submitter
-    errors = "\n".join(complaints.lines)
+    errors = "\n".join(missing_files.lines)
     names = not_found_in(errors)[:WORDS_TRIED_MAX]
     if not (names and shell and submitter and submitter.is_for_one_machine):
         return ""

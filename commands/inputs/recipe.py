@@ -23,12 +23,14 @@ class Recipe(NamedTuple):
 
     def encode(self) -> tuple[str, ...]:
         """Return the form that `Workspace.recipe` holds."""
-        return (
+        words = [
             "no-send" if self.no_send else "send",
             *(f"send={path}" for path in self.sends),
             *(f"file={path}" for path in self.files[:FILES_MAX]),
-            *["grouped"] * self.is_grouped,
-        )
+        ]
+        if self.is_grouped:
+            words.append("grouped")
+        return tuple(words)
 
 
 def recipe_of(needs: Needs) -> Recipe | None:

@@ -29,7 +29,7 @@ def first_use(texts: Iterable[str]) -> str:
         words = [word for word in _USES if word in text]
         for line in text.replace("\\\n", " ").splitlines() if words else ():
             for word in words:
-                found = word in line and re.search(_USES[word], line)
+                found = re.search(_USES[word], line) if word in line else None
                 if found and not _HARMLESS.search(line):
                     return found[0]
     return ""

@@ -72,7 +72,7 @@ def _listings(control: CallContext) -> list[int]:
 
 
 class VersionSweeps:
-    """The sweeps that follow one comrade's deliveries."""
+    """Removes unneeded kept versions of files after a comrade's deliveries."""
 
     def __init__(self, control: CallContext) -> None:
         self._control = control
@@ -92,7 +92,8 @@ class VersionSweeps:
         try:
             while True:
                 await loop.sleep(rest_s)
-                began, count = loop.clock(), self._deliveries[node]
+                began = loop.clock()
+                count = self._deliveries[node]
                 before = queue.version, _listings(control)
                 if not await sweep(control, node) and count == self._deliveries[node]:
                     return

@@ -22,7 +22,7 @@ Marks = Mapping[str, Tuple[int, str]]  # a stream's bytes that were printed, and
 
 
 class WaitPosition(NamedTuple):
-    """How far `waiting.attend` has come. Tasks are given by their keys."""
+    """How far `wait.attend` has come. Tasks are given by their keys."""
 
     remaining: Sequence[str] = ()
     failures: Sequence[str] = ()
@@ -35,7 +35,7 @@ class WaitPosition(NamedTuple):
 
 
 class SavedBookmark(NamedTuple):
-    """A bookmark as it travels."""
+    """A bookmark in the form that is sent to the client and back."""
 
     ending: str  # a key of attaching.ENDINGS
     facts: Mapping[str, object]  # the arguments of that function
@@ -43,7 +43,7 @@ class SavedBookmark(NamedTuple):
     nodes: Sequence[str]  # the lasting ids of the nodes that were present
 
     def encode(self) -> str:
-        """Return it as one word. The keys of a job are alike, and compress well."""
+        """Return the bookmark as one word. The similar keys of a job compress well."""
         packed = zlib.compress(json.dumps(self).encode())
         return b2a_base64(packed, newline=False).decode()
 

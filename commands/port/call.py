@@ -76,7 +76,7 @@ class CallContext:
 
 
 class Call:
-    """What a verb is given."""
+    """One call of a verb, with its arguments, its caller and its node."""
 
     def __init__(
         self,

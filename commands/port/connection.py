@@ -76,7 +76,8 @@ class Connection:
     def _start(self) -> None:
         fields = os.fsdecode(bytes(self._received)).split("\0")[: self._fields_expected]
         self._received = bytearray()
-        self.header, words = fields[1:HEADER_FIELDS], fields[HEADER_FIELDS:]
+        self.header = fields[1:HEADER_FIELDS]
+        words = fields[HEADER_FIELDS:]
         self.call = Call(self._context, self._channel, self.header, words)
         self._activity = spawn(self._run(self.call))
 

@@ -25,7 +25,7 @@ class Topic(Enum):
 
 
 class Counterpart(NamedTuple):
-    """One row. In `advice`, what is to be typed is in backquotes."""
+    """One row of the table. In `advice`, what is to be typed is in backquotes."""
 
     topic: Topic
     spellings: str  # separated by blanks

@@ -66,12 +66,21 @@ def _site_of(role: Role) -> WorkSite:
     protected = Protected(config.program, config.home, cookie_places(config))
     environ = _task_environ(config.home, config.program)
     offer = role.core.executor.offer
-    who = offer["lasting_id"], offer["system"], offer["site"], config.home, config.view
 
     def parent_at(root: str) -> ParentTask | None:
         return role.task_files.parent_at(root)
 
-    return WorkSite(role.store.contents, protected.covers, environ, *who, parent_at)
+    return WorkSite(
+        contents=role.store.contents,
+        is_protected=protected.covers,
+        environ=environ,
+        lasting_id=offer["lasting_id"],
+        system=offer["system"],
+        site=offer["site"],
+        state=config.home,
+        serves_views=config.view,
+        parent_at=parent_at,
+    )
 
 
 def perform(function: RemoteFunction, role: Role, request: bytes) -> bytes:

@@ -61,7 +61,7 @@ class Role(Protocol):
 
     @property
     def task_files(self) -> FileRequests:
-        """Its working directory and its deliveries."""
+        """The node's working directory and its deliveries."""
 
     def health(self) -> Mapping[str, object]:
         """Return this node's report for leoronic_doctor."""

@@ -137,7 +137,7 @@ def code_in(tree: Tree, path: str, most_bytes: int, is_source: bool = False) -> 
 
 
 class _Finds(NamedTuple):
-    """What one file has; see Code."""
+    """What was found in one file of code; Code explains the fields."""
 
     words: Sequence[str]
     variables: Sequence[str]
@@ -202,7 +202,8 @@ def search(
         left_bytes -= len(code)
         if not code:
             continue
-        texts[path], finds = code, _finds_in(path, code)
+        finds = _finds_in(path, code)
+        texts[path] = code
         waiting += [
             each for each in finds.scripts if each not in scripts
         ]  # even hidden

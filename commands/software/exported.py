@@ -71,7 +71,10 @@ def travelling(exported: Mapping[str, str]) -> Mapping[str, str]:
 
 
 def _is_secret(name: str, exported: Mapping[str, str]) -> bool:
-    """A setting of git is judged by its own name, not by that of its variable."""
+    """Return whether an exported variable holds a secret.
+
+    A setting of git is judged by its own name, not by that of its variable.
+    """
     value = exported[name]
     key = name.replace("_VALUE_", "_KEY_")
     if _GIT_KEY.fullmatch(name):

@@ -102,10 +102,7 @@ def parse_survey(fields: Json) -> Survey:
 
 
 class Surveyor:
-    """One look at the caller's software.
-
-    `whole` are the environments, among other paths, that the line handles as files.
-    """
+    """Examines the caller's programs and variables for one call, to make a Survey."""
 
     def __init__(
         self,
@@ -185,7 +182,7 @@ class Surveyor:
         """Return a hash of what decides which programs and modules a line loads."""
         names = {*self._called, *self._builds}
         loads_modules = self._interprets or (code.is_run and not code.is_compiled)
-        texts = [command, *code.texts.values()] * loads_modules
+        texts = [command, *code.texts.values()] if loads_modules else []
         modules = {m for text in texts for m in _LOADING.findall(text[:LOADING_CHARS])}
         places = [t for t in self._required if t.startswith((ENVIRONMENT, PATH))]
         parts = sorted(names - COMMON or names), sorted(modules), sorted(places)

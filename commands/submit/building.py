@@ -32,16 +32,16 @@ from records.needs import PROFILE_NAMES, File, LargeData, Needs, Workspace
 from records.record import NewTask
 from records.submitter import NODE, Submitter
 
-WITHHELD_MAX = 20  # paths that a record lists
+WITHHELD_MAX = 20  # how many named but unsent paths a record lists
 
 
 class BuiltTasks(NamedTuple):
-    """Tasks, one for each row of values, and what they are sent."""
+    """The tasks of a call, one for each row of values, and their chosen inputs."""
 
     tasks: list[NewTask]
     chosen: ChosenInputs
-    reply: ChosenInputs  # the same without the omissions that views make up for
-    summary: str  # for the user
+    reply: ChosenInputs  # `chosen`, without the omitted files that views will supply
+    summary: str  # tells the user what is sent
     shell: Shell | None
     rest: Builder | None = None  # makes the remaining tasks, and must be closed
     is_listed: bool = False  # whether the tasks know the whole directory
@@ -91,7 +91,10 @@ def new_name(call: Call, prefix: str) -> str:
 
 
 class Builder:
-    """Makes the tasks of a call, without a label, as their inputs are stored."""
+    """Makes the tasks of a call, without a label, as their inputs are stored.
+
+    Each task is `model` with the command and the input files of one row.
+    """
 
     def __init__(
         self,
@@ -107,8 +110,10 @@ class Builder:
         self._model = model
         self._recipe = recipe
         self._commands: deque[str] = deque()  # of the rows that have no task yet
-        self._needs: list[Needs] = []  # by part
-        self._typed: dict[int, str] = {}  # by row, where paths were redirected
+        self._needs: list[Needs] = []  # for each of ChosenInputs.parts that is stored
+        # By row: the command with its absolute paths as typed. A view can run that, but
+        # a plain workspace needs the paths into the caller's directory redirected.
+        self._typed: dict[int, str] = {}
         self.is_listed = False  # whether the tasks know the whole directory
 
     @property
@@ -116,18 +121,20 @@ class Builder:
         """How many tasks have not been made yet."""
         return len(self._commands)
 
-    async def survey(self, wishes: Submitter) -> None:
-        """Give the tasks their submitter, and name the variables that are too large."""
+    async def survey(self, from_options: Submitter) -> None:
+        """Wait for the survey of the caller's software, and print its warnings.
+
+        The survey completes `from_options`, which becomes the tasks' submitter.
+        """
         survey = await self._reading.survey()
         needs = self._model.needs
         self.is_listed = survey.is_listed
-        submitter = await machine_check.settle(self._call, needs, wishes, survey)
+        submitter = await machine_check.settle(self._call, needs, from_options, survey)
         if submitter.lacks_neighbours:
-            used = compilers.local_part(self._values.command, self._call.cwd)
-            is_tied = machine_check.can_take(
-                machine_check.own_worker(self._call), needs
-            )
-            submitter = submitter._replace(server=used if is_tied else "")
+            local_part = compilers.local_part(self._values.command, self._call.cwd)
+            own_worker = machine_check.own_worker(self._call)
+            can_run_here = machine_check.can_take(own_worker, needs)
+            submitter = submitter._replace(server=local_part if can_run_here else "")
         self._model = self._model._replace(needs=with_profile(needs, submitter, survey))
         for warning in survey.warnings:
             self._call.err(warning)
@@ -147,7 +154,7 @@ class Builder:
         template = await _template(self._call, self._values, roots)
         needs = self._model.needs
         as_typed = None
-        if needs.submitter is not None and await self._polls(template, home):
+        if needs.submitter is not None and await self._waits_for_path(template, home):
             # A view would hide what the line waits for.
             submitter = needs.submitter._replace(serves_views=False, needs_view=False)
             self._model = self._model._replace(
@@ -166,18 +173,22 @@ class Builder:
             await self._warn_if_redirected()
         return await self._ready_tasks()
 
-    async def _polls(self, template: Template, home: str) -> bool:
+    async def _waits_for_path(self, template: Template, home: str) -> bool:
         """Return whether the line waits for a path in its directory, or in `home`."""
         if template.polls_directory or not home or home not in self._values.command:
             return template.polls_directory
         return (await _template(self._call, self._values, [home])).polls_directory
 
     async def _warn_if_redirected(self) -> None:
-        """Without results, even a shared disk gets nothing at an absolute path."""
+        """Warn that --no-results drops what is written to a redirected path.
+
+        An absolute path into the caller's directory leads to the task's workspace
+        instead, even if the nodes share that disk.
+        """
         as_typed = await _template(self._call, self._values, ())
-        if self._commands and self._commands[0] != _fill(
-            as_typed, 1, self._values.rows[0]
-        ):
+        if not self._commands:
+            return
+        if self._commands[0] != _fill(as_typed, 1, self._values.rows[0]):
             self._call.err(
                 "with --no-results, anything written to a path inside this directory "
                 "is dropped. To write to a disk that the nodes share, add: --no-send"
@@ -241,7 +252,7 @@ async def build(
     await _template(call, values, ())  # refuses a mistake before any file is read
     given = await _stdin(call, options, values.command)
     shell = await _shell(call, options, values.command, needs, variables)
-    request = (await _request(call, options, values, needs))._replace(
+    request = (await _input_request(call, options, values, needs))._replace(
         variables=variables,
         stdin=given.text,
         wants_versions=wants_versions,
@@ -260,7 +271,7 @@ async def build(
     try:
         sent = set(variables)
         if shell is not None:
-            await builder.survey(_wishes(call, options, needs))
+            await builder.survey(_submitter_from_options(call, options, needs))
             sent.update(shell.variables if shell.sends_variables else ())
         tasks = await builder.first_tasks(_home_in(shell))
         await warn_of_unsent(call, values.command, sent, reading.reply.variables_read)
@@ -299,7 +310,7 @@ def _merges_output(call: Call, options: Options) -> bool:
     return waits and call.caller.has_one_output and "--everywhere" not in options
 
 
-async def _request(
+async def _input_request(
     call: Call, options: Options, values: Values, needs: Needs
 ) -> InputRequest:
     placeholders = values.fields or Fields()
@@ -326,7 +337,11 @@ async def _request(
 
 
 def _trusts_views(call: Call, options: Options, needs: Needs) -> bool:
-    """Only a plain `run` is sure to start soon, and while its caller is there."""
+    """Return whether the task can count on a view for the files that it is not sent.
+
+    A view needs the caller's machine. Only a `run` without conditions, resources or a
+    start time is sure to start soon, while its caller is still there.
+    """
     if options.verb != "run" or options.get("--programs") == NODE:
         return False
     is_plain = not (needs.conditions or needs.resources or needs.start)
@@ -334,6 +349,7 @@ def _trusts_views(call: Call, options: Options, needs: Needs) -> bool:
 
 
 def _copying(options: Options) -> Copying:
+    """Return whether the call copies large inputs, or has them read in place."""
     if options.verb == "submit" or options.uses_nodes_as_they_are:
         if "--no-copy" in options:
             other = "--everywhere" if "--everywhere" in options else "--no-send"
@@ -346,7 +362,7 @@ def _copying(options: Options) -> Copying:
     return Copying.SHARED_IF_THEY_FIT if options.verb == "map" else Copying.IF_THEY_FIT
 
 
-def _wishes(call: Call, options: Options, needs: Needs) -> Submitter:
+def _submitter_from_options(call: Call, options: Options, needs: Needs) -> Submitter:
     """Return the part of the tasks' submitter that the options decide."""
     return Submitter(
         programs=options.get("--programs"),
@@ -400,7 +416,7 @@ def with_profile(needs: Needs, submitter: Submitter, survey: Survey) -> Needs:
 
 
 def with_inputs(needs: Needs, recipe: Recipe, reply: ChosenInputs, index: int) -> Needs:
-    """Return needs with the input files of one part of a reply, in place of others."""
+    """Return needs whose input files are replaced by those of one part of a reply."""
     workspace = needs.workspace or Workspace()
     shared = reply.shared
     part = reply.parts[index]

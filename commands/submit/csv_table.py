@@ -75,6 +75,8 @@ class CsvTable(NamedTuple):
 
 
 class _Row(NamedTuple):
+    """One row of a table, with its line number in the file."""
+
     line: int
     cells: list[str]
 
@@ -309,7 +311,10 @@ def _is_short_row(row: _Row, following: _Row) -> bool:
 
 
 def _after_title(rows: list[_Row]) -> int:
-    """A title fills one cell, or is narrower than the table and has a gap below it."""
+    """Return the index of the first row after any title above the table.
+
+    A title fills one cell, or is narrower than the table and has a gap below it.
+    """
     filled = [sum(map(bool, row.cells)) for row in rows]
     usual = max(Counter(filled).items(), key=lambda item: item[::-1])[0]
     start = next(index for index, count in enumerate(filled) if count >= usual)

@@ -37,7 +37,9 @@ async def add_while_reading(
                 if _was_stopped(call, added):
                     break
                 tasks = [notification.mark(task, added[0].label) for task in tasks]
-                added += await add_to_queue(call, tasks, False, is_quiet=True)
+                added += await add_to_queue(
+                    call, tasks, wait_for_files=False, is_quiet=True
+                )
             except CommandError as error:
                 part = f"Only the first {len(added)} of {counted(total)} were added"
                 raise Refused(f"{error.problem}. {part}. {remedy}") from None

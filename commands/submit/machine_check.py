@@ -226,7 +226,11 @@ def _object_to_status(call: Call, needs: Needs, words: str) -> None:
 def _with_needs_of_view(
     needs: Needs, submitter: Submitter, workers: list[Worker]
 ) -> Submitter:
-    """A plain workspace at home is a last resort only where there is no view."""
+    """Return the submitter, adjusted for whether the tasks must have a view.
+
+    If they may use files that are not sent, a plain workspace on the caller's machine
+    is allowed only if no machine can give them a view.
+    """
     if asks_for_nodes_programs(needs, submitter):
         return submitter._replace(home="", paths=(), needs_view=False, server="")
     if submitter.above or submitter.is_unlisted or submitter.lacks_neighbours:

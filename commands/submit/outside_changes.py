@@ -30,7 +30,11 @@ NAMES_SHOWN = 3
 
 
 class OutsideChanges:
-    """Call `note` for all earlier tasks, `look`, `affects` for each, and `report`."""
+    """Finds the earlier tasks whose files outside the directory have changed.
+
+    Call `note` for every earlier task, then `look`, then `affects` for each task, and
+    finally `report`.
+    """
 
     def __init__(self, call: Call, spellings: SpelledPaths) -> None:
         self._call = call

@@ -238,6 +238,8 @@ async def new_tasks(
 
 
 class _Comparison:
+    """Compares the inputs of earlier tasks with those of a new map's tasks."""
+
     def __init__(self, call: Call, built: BuiltTasks, values: Values) -> None:
         self._call = call
         self._versions = built.reply.versions
@@ -307,7 +309,7 @@ class _Comparison:
 def _without_inputs(needs: Needs) -> Needs:
     workspace = needs.workspace or Workspace()
     kept = Workspace(stdin=workspace.stdin, env=workspace.env, mirror=workspace.mirror)
-    start = needs.start and StartTime(needs.start.text)
+    start = StartTime(needs.start.text) if needs.start else None
     needs = needs._replace(typed="", merges_output=False, start=start, data=LargeData())
     needs = needs._replace(halt=bool(needs.halt))
     return needs._replace(files=(), workspace=kept, submitter=_lasting(needs.submitter))

@@ -128,7 +128,10 @@ async def _chosen(call: Call, words: Sequence[str]) -> list[Record]:
 
 
 async def _check_pieces(call: Call, records: list[Record]) -> None:
-    """A piece of a changed file would not fit those that have succeeded."""
+    """Refuse to retry pieces of a file that has changed.
+
+    They would not fit the pieces that have succeeded.
+    """
     pieces = ((r, [r.needs.piece]) for r in records if r.needs.piece)
     remedy = "so its pieces differ. Start the whole map again"
     await _refuse_changed(call, pieces, remedy)
@@ -178,10 +181,15 @@ async def _read_inputs(call: Call, records: list[Record]) -> dict[str, Needs]:
         if recipe is not None and (recipe.sends or not recipe.no_send or submitter):
             env = (record.needs.workspace or Workspace()).env
             sends = tuple(recipe.sends)
-            software = submitter, record.needs.file(VARIABLES_NAME)
-            job = record.home, record.label
             group = _Group(
-                *job, recipe.no_send, sends, env, *software, recipe.is_grouped
+                home=record.home,
+                label=record.label,
+                no_send=recipe.no_send,
+                sends=sends,
+                env=env,
+                submitter=submitter,
+                variables=record.needs.file(VARIABLES_NAME),
+                is_grouped=recipe.is_grouped,
             )
             groups[group].append(record)
     renewed: dict[str, Needs] = {}

@@ -64,7 +64,10 @@ async def run(call: Call) -> int:
 
 
 def _refuse_prompt(call: Call, options: Options) -> None:
-    """Without input, a shell that was meant to be interactive would end at once."""
+    """Refuse a shell that was meant to be interactive.
+
+    Without input, it would end at once.
+    """
     program, *arguments = " ".join(options.words).split()
     if not call.caller.is_terminal(0) or "-i" in options or "-n" in options:
         return
@@ -85,9 +88,10 @@ async def finish_run(
     call: Call, records: TaskList, built: BuiltTasks | None = None
 ) -> int:
     """Wait for the task of a run. After an update, `built` is no longer known."""
-    (record,), complaints = records, hints.MissingFileErrors()
+    (record,) = records
+    missing_files = hints.MissingFileErrors()
     call.bookmark.ends_as("run", dict)
-    observers = wait.Observers(complaints.read)
+    observers = wait.Observers(missing_files.read)
     try:
         problems = await wait.attend(
             call, records, BOTH, observers=observers, from_first_attempt=True
@@ -101,7 +105,7 @@ async def finish_run(
     if problems:
         _end_run(call, problems[0])
     if built is not None:
-        await give_hint(call, built, record.key, problems, complaints)
+        await give_hint(call, built, record.key, problems, missing_files)
     return (reasons.detail(problems[0]).get("exit") or 1) if problems else 0
 
 

@@ -15,12 +15,14 @@ from commands.submit import building, machine_check, values
 from commands.submit.building import BuiltTasks
 from node.remembered import Remembered
 from records.needs import NO_NEEDS
-from records.record import State
+from records.record import NewTask, State
 from records.ways import Way, way_of
 
 FAILURES_MAX = 1000  # failed tasks on which a hint is based
 CAUSES_MAX = 20  # failed tasks whose last error message is searched for file names
-REPEATED_S = 600.0  # after a tool's call, a like one does not say what it sends
+# When a program, not a person, repeats a similar call within this time, the call does
+# not say again what it sends.
+REPEATED_S = 600.0
 
 _quiet_until: Remembered[float] = Remembered(100)  # by directory and usage
 
@@ -46,8 +48,10 @@ def _is_routine(call: Call, built: BuiltTasks) -> bool:
     submitter = built.tasks[0].needs.submitter
     if submitter is None or report.omissions(built.reply):
         return False
-    if submitter.lacks_neighbours or not call.caller.is_tool:
-        return submitter.lacks_neighbours
+    if submitter.lacks_neighbours:  # The line only compiles.
+        return True
+    if not call.caller.is_tool:
+        return False
     key = (call.cwd, submitter.usage)
     now = call.core.now
     is_repeated = now < (_quiet_until.get(key) or now)
@@ -66,7 +70,7 @@ async def announce(call: Call, built: BuiltTasks) -> None:
     ways = {}
     if submitter.is_unlisted or submitter.above or built.reply.outside:
         ways = await machine_check.able_ways(call, needs)
-    uses_server = submitter.server and not submitter.lacks_neighbours
+    uses_server = bool(submitter.server) and not submitter.lacks_neighbours
     if uses_server and machine_check.home_unless_alone(call.core, needs):
         call.err(
             f"only this machine runs the job, since it uses {submitter.server}. To use "
@@ -95,15 +99,18 @@ def _say(call: Call, message: str) -> None:
 
 
 async def print_dry_run(call: Call, built: BuiltTasks, rows: Iterable[int]) -> None:
-    """Say in which ways the tasks would run, and print them as those would see them."""
-    ways = (
-        await machine_check.able_ways(call, built.tasks[0].needs) if built.tasks else {}
-    )
+    """Print the ways in which the tasks would run, and their commands and files."""
+    ways = {}
+    if built.tasks:
+        ways = await machine_check.able_ways(call, built.tasks[0].needs)
     for line in report.ways_described(ways, call.caller.is_terminal(2)):
         call.err(line)
     is_typed = bool(ways) and Way.PLAIN not in ways.values()
-    tasks = ((row, built.tasks[row]) for row in rows)
-    commands = ((r, (is_typed and t.needs.typed) or t.command) for r, t in tasks)
+
+    def command_of(task: NewTask) -> str:
+        return task.needs.typed if is_typed and task.needs.typed else task.command
+
+    commands = ((row, command_of(built.tasks[row])) for row in rows)
     await call.print_all(report.dry_run(built.chosen, commands))
 
 
@@ -112,14 +119,20 @@ async def give_hint(
     built: BuiltTasks,
     key: str,
     problems: TaskList,
-    complaints: hints.MissingFileErrors,
+    missing_files: hints.MissingFileErrors,
 ) -> None:
-    """Say what the tasks seem to have lacked. `key` is that of any of them."""
-    record = call.core.queue.records.get(key) if complaints.lines else None
-    hint = record and await hints.program_hint(call, built.shell, record, complaints)
+    """Tell the user which file or program the tasks seem to have lacked.
+
+    `key` is the key of any one of the tasks, and `problems` are the unsuccessful ones.
+    """
+    record = call.core.queue.records.get(key) if missing_files.lines else None
+    hint = ""
+    if record:
+        hint = await hints.program_hint(call, built.shell, record, missing_files)
     all_failed = (each for each in problems if each.state is State.FAILED)
     failed = list(islice(all_failed, FAILURES_MAX))
     ways = {way_of(reasons.detail(each)) for each in failed or filter(None, [record])}
+    # With an index or a view, a task that needs an unsent file does not go unnoticed.
     is_guarded = built.is_listed or Way.PLAIN not in ways
     if not hint and failed and not all(way.has_callers_programs for way in ways):
         errors = [reasons.detail(each).get("cause", "") for each in failed[:CAUSES_MAX]]
@@ -129,8 +142,9 @@ async def give_hint(
         hint = hint or await hints.shell_hint(call, "\n".join(errors))
         hint = hint or await hints.parent_hint(call, failed[0])
     elif not hint and (failed or not problems) and is_guarded:
-        hint = await hints.shell_hint(call, "\n".join(complaints.lines))
-        hint = hint and ("" if failed else hints.MAY_BE_WRONG) + hint
+        hint = await hints.shell_hint(call, "\n".join(missing_files.lines))
+        if hint and not failed:
+            hint = hints.MAY_BE_WRONG + hint
     elif not hint and not problems:
-        hint = await hints.success_hint(call, built.reply, complaints)
+        hint = await hints.success_hint(call, built.reply, missing_files)
     _say(call, hint or "")

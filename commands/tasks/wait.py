@@ -37,7 +37,7 @@ class WaitScope(NamedTuple):
 
 
 class Observers(NamedTuple):
-    """What a verb wants to have informed while it waits."""
+    """The parts of a verb that are told of tasks' stderr and ends during a wait."""
 
     on_stderr: OnStderr | None = None
     summary: Summary | None = None
@@ -73,9 +73,9 @@ async def wait(call: Call) -> int:
         await call.wait_for_change(deadline)
     if is_everything:
         covered = set(call.unwaited)
-        remaining = await _everything(call, covered)
+        remaining = await _all_tasks(call, covered)
     else:
-        remaining, by_id, jobs = await _named(call, words)
+        remaining, by_id, jobs = await _named_tasks(call, words)
         covered = set(remaining.keys)
     failures = lookup.listing(call)
     summary = Summary(call, jobs)
@@ -115,6 +115,7 @@ async def _await_all(
     failures: TaskList,
     summary: Summary,
 ) -> int:
+    """Wait for tasks and their retries, report the failures, and return the code."""
     core = call.core
     total = len(remaining)
     call.bookmark.ends_as(
@@ -144,7 +145,7 @@ async def _await_all(
     return code
 
 
-async def _everything(call: Call, unwaited: set[str]) -> TaskList:
+async def _all_tasks(call: Call, unwaited: set[str]) -> TaskList:
     """Return the unfinished tasks, and those of this shell with something to report."""
     records = lookup.listing(call, call.core.scheduler.unfinished)
     for record in lookup.listing(call).add_keys(call.core.deliveries.away):
@@ -159,7 +160,9 @@ async def _everything(call: Call, unwaited: set[str]) -> TaskList:
     return records.distinct()
 
 
-async def _named(call: Call, words: list[str]) -> tuple[TaskList, set[str], list[str]]:
+async def _named_tasks(
+    call: Call, words: list[str]
+) -> tuple[TaskList, set[str], list[str]]:
     """Return the tasks that some words mean, the keys named by id, and the jobs."""
     records = lookup.listing(call)
     by_id = set()
@@ -212,14 +215,15 @@ async def attend(
     Tasks are removed from `remaining` as they finish. Those still in it on return were
     unfinished at the deadline.
     """
-    on_stderr, summary = observers
+    on_stderr = observers.on_stderr
+    summary = observers.summary
 
     def printer_of(record: Record) -> OutputPrinter:
         return OutputPrinter(call, record, streams, on_stderr, from_first_attempt)
 
-    with UnreadOutputs(call, streams) as reading:
-        await reading.expect(remaining)
-        notes = Notes(call, reading, summary or Summary(call))
+    with UnreadOutputs(call, streams) as unread:
+        await unread.expect(remaining)
+        notes = Notes(call, unread, summary or Summary(call))
         try:
             failures = await _follow(call, remaining, streams, until, printer_of, notes)
         except Refused:
@@ -238,14 +242,15 @@ async def _follow(
     printer_of: Callable[[Record], OutputPrinter],
     notes: Notes,
 ) -> TaskList:
+    """The loop of `attend`: print the tasks in order; return the unsuccessful ones."""
     core = call.core
     start = call.bookmark.take_start()
     failures = lookup.listing(call).add_keys(start.failures)
     notes.earlier_flaws = start.flaws
     progress = Progress(call, remaining, is_logged=not streams)
-    remaining.reverse()
+    remaining.reverse()  # The next task to print is last, where it is cheap to drop.
     printer = printing.continued(call, remaining, streams, start)
-    call.bookmark.place = lambda: _place(remaining, failures, notes, printer)
+    call.bookmark.place = lambda: _position(remaining, failures, notes, printer)
     is_batching = False
     while remaining:
         notes.summary.watch()
@@ -284,9 +289,10 @@ async def _follow(
     return failures
 
 
-def _place(
+def _position(
     remaining: TaskList, failures: TaskList, notes: Notes, printer: OutputPrinter | None
 ) -> WaitPosition:
+    """Return how far a wait has come. `remaining` is in reverse order."""
     return (printer.place() if printer else WaitPosition())._replace(
         remaining=remaining.keys[::-1],
         failures=list(failures.keys),
@@ -296,21 +302,25 @@ def _place(
 
 
 class Notes:
-    """Tells the user what else became of the tasks of a wait, and repeats nothing."""
+    """Prints the messages that accompany the outputs of a wait, each only once.
 
-    def __init__(self, call: Call, reading: UnreadOutputs, summary: Summary) -> None:
+    They are about delivered files, missing output, differing programs and avoided
+    machines.
+    """
+
+    def __init__(self, call: Call, unread: UnreadOutputs, summary: Summary) -> None:
         self.summary = summary
         self.gaps = Gaps()
         self.programs = ProgramNotes(call)
-        self.earlier_flaws: Sequence[str] = ()  # from before an update
+        self.earlier_flaws: Sequence[str] = ()  # `flaws` from before an update
         self._call = call
-        self._reading = reading
+        self._unread = unread
         self._jobs: set[str] = set()  # the labels of the tasks with gaps
         self._has_reported_removal = False  # once for a call is enough
         self._avoidances = causes.Avoidances(call)
         self._errors: set[str] = set()  # digests of failed tasks' stderr
         self._collisions = Collisions()
-        self._spoiled: Record | None = None
+        self._spoiled: Record | None = None  # A replaced run of it is in the output.
         self._outside: list[str] = []  # the first new files outside the directory
         self._outside_count = 0
 
@@ -331,11 +341,17 @@ class Notes:
         return problems
 
     def conclude(self, has_failures: bool) -> None:
-        """Print what concerns all tasks. A wrong output must not pass for success."""
+        """Print the messages that concern all tasks.
+
+        If the printed output is wrong and no task has failed, raise WrongOutput, so
+        that the call does not pass for a success.
+        """
         self._avoidances.report()
         if self._outside:
             more = self._outside_count - len(self._outside)
-            paths = ", ".join(self._outside) + (f" and {more} more" if more else "")
+            paths = ", ".join(self._outside)
+            if more:
+                paths += f" and {more} more"
             self._call.err(f"new outside this directory: {paths}")
         call = self._call
         problems = self.flaws()
@@ -352,7 +368,7 @@ class Notes:
         self._avoidances.note(record)
         self.programs.note(record)
         self.summary.note(record)
-        self._reading.on_printed(record)
+        self._unread.on_printed(record)
         self.gaps.note(record, printer.missing)
         if printer.missing:
             self._jobs.add(record.label)
@@ -377,7 +393,7 @@ class Notes:
 
 
 def _fails_anonymously(record: Record) -> bool:
-    """Return whether a task of a map has failed without naming its value last."""
+    """Return whether a map's task has failed, and its last error omits its value."""
     is_named = not record.value.isalnum() and record.value in reasons.cause(record)
     return record.state is State.FAILED and bool(record.value) and not is_named
 
