@@ -55,21 +55,25 @@ class FilesHost(Protocol):
 
     @property
     def control(self) -> CallContext:
-        """What the calls of its users share."""
+        """The state that all calls of verbs on this node share."""
 
     @property
     def files(self) -> Transfers:
-        """Its transfers of contents."""
+        """The node's transfers of contents."""
 
     def holders(self, node: str) -> Sequence[str]:
-        """Return the nodes that may have a content, this one first."""
+        """Return the nodes that may have a content, starting with the given one."""
 
     def tell(self, text: str) -> None:
         """Tell the user and the log."""
 
 
 class ResultDeliveries:
-    """One node's deliveries. Only a comrade starts any, and has a `core` to return."""
+    """Turns records into requests for Deliveries, and tells the core the outcomes.
+
+    Only a comrade starts deliveries, so `core` is called only there. A ghost only
+    serves the requests of its comrade.
+    """
 
     def __init__(
         self,
@@ -82,11 +86,12 @@ class ResultDeliveries:
         self._node_id = node_id
         self._core = core
         self._journal = journal = Journal(os.path.join(owner.config.home, JOURNAL_NAME))
-        parts = owner.loop, owner.streams, owner.files, owner.store.contents
         site = DeliverySite(
             journal, protected, owner.store.contents, KeptVersions(owner.config.home)
         )
-        self._deliveries = Deliveries(node_id, *parts, site)
+        self._deliveries = Deliveries(
+            node_id, owner.loop, owner.streams, owner.files, owner.store.contents, site
+        )
         self._sweeps = VersionSweeps(owner.control)
         self.serve = self._deliveries.serve
 
@@ -112,7 +117,7 @@ class ResultDeliveries:
     ) -> tuple[Sequence[str], str] | None:
         """Deliver what a run has written so far; return the paths and the report.
 
-        After None, the run's last result will have these files.
+        If it returns None, these files arrive with the run's final result instead.
         """
         worker = self._owner.holders(record.runs[run_key].worker)[0]
         ask = partial(
@@ -125,7 +130,7 @@ class ResultDeliveries:
         outcome = DeliveryOutcome(DeliveryStatus.DELIVERED, DELIVERED)
         if results[0].size:
             request = self._request(
-                record, run_key, record.home.directory, True, results
+                record, run_key, record.home.directory, overwrite=True, interim=results
             )
             name = f"{run_key} {os.urandom(8).hex()}"
             origin = request.origin._replace(run=name, succeeded=True)
@@ -133,11 +138,11 @@ class ResultDeliveries:
             request = request._replace(origin=origin)
             outcome = await self._deliveries.attempt(node, request, small)
             self._sweeps.on_delivery(node)
-        is_home = outcome.status is DeliveryStatus.DELIVERED
+        is_delivered = outcome.status is DeliveryStatus.DELIVERED
         digests = [content.digest for content in results]
-        # The files are home even if the worker is lost before it hears so.
-        await ask(step="accept" if is_home else "drop", words=digests)
-        return (captured["paths"], outcome.text) if is_home else None
+        # The files stay delivered even if the worker is lost before it is told.
+        await ask(step="accept" if is_delivered else "drop", words=digests)
+        return (captured["paths"], outcome.text) if is_delivered else None
 
     async def fetch(self, record: Record, node: str, directory: str) -> DeliveryOutcome:
         """Put a task's result into a directory of a node, and overwrite nothing.
@@ -202,8 +207,15 @@ class ResultDeliveries:
         manifest, *large = interim or run.results
         holders = [*self._owner.holders(run.worker), self._node_id]
         index = record.needs.file(DIRECTORY_NAME)
-        contents = manifest, large, index.digest if index else ""
-        request = DeliveryRequest(directory, overwrite, *contents, holders, origin)
+        request = DeliveryRequest(
+            directory=directory,
+            overwrite=overwrite,
+            manifest=manifest,
+            large=large,
+            job_index=index.digest if index else "",
+            holders=holders,
+            origin=origin,
+        )
         if interim or record.brought or view_root(directory):
             return request
         origin = self._with_uses(origin, record, large)
@@ -212,7 +224,7 @@ class ResultDeliveries:
     def _with_uses(
         self, origin: Origin, record: Record, large: Sequence[Content]
     ) -> Origin:
-        """Add what other tasks need of a task's inputs, and of its large results."""
+        """Add whether other tasks still need this task's inputs and large results."""
         core = self._core()
         digests = [content.digest for content in large]
         users = core.inputs.users

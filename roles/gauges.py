@@ -75,7 +75,8 @@ class Gauges:
         self._awaited.update(digests)
         if self._look not in self._loop.timers:
             self._received = self._streams.received_bytes
-        self._active_at, timers = clock(), self._loop.timers
+        self._active_at = clock()
+        timers = self._loop.timers
         soon = self._active_at + LOOK_S
         timers[self._look] = min(timers.get(self._look, soon), soon)
 

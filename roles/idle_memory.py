@@ -19,7 +19,8 @@ QUIET_S = 5.0  # without a change of the queue
 WORK_S = 2.0  # of processor time; less leaves too little garbage to be worth a search
 # Python searches old objects for garbage only after hundreds of calls, and keeps the
 # memory of that peak. With few unfinished tasks, a search is cheap enough to do sooner.
-COLLECT_S, FEW_TASKS = 4.0, 100
+COLLECT_S = 4.0
+FEW_TASKS = 100
 
 
 class IdleMemory:

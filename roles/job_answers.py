@@ -20,6 +20,8 @@ UNKNOWN_BACKLOG = 10.0  # A ghost knows only whether any task waits.
 
 
 class _Announcer:
+    """Publishes a node's packs and traces in its offer, for both kinds of node."""
+
     def __init__(self, loop: Loop, core: Node) -> None:
         self._loop = loop
         self._node = core
@@ -42,7 +44,7 @@ class _Announcer:
 
 
 class ComradeJobAnswers(_Announcer):
-    """Answers from the queue."""
+    """Answers the views' questions about jobs from a comrade's queue."""
 
     def __init__(self, loop: Loop, core: Core) -> None:
         super().__init__(loop, core)
@@ -85,7 +87,7 @@ class ComradeJobAnswers(_Announcer):
 
 
 class GhostJobAnswers(_Announcer):
-    """Answers from the ghost's own runs and its clairvoyant's news."""
+    """Answers the views' questions from a ghost's runs and its clairvoyant's news."""
 
     def __init__(self, loop: Loop, core: GhostCore) -> None:
         super().__init__(loop, core)

@@ -33,7 +33,7 @@ ASKED_MAX = 5000  # digests in one request, which must fit a frame
 
 
 class KeptCopies:
-    """Keeps one node within the bound."""
+    """Keeps the copies that no unfinished task needs within one node's bound."""
 
     def __init__(self, loop: Loop, streams: Streams, store: Store, core: Node) -> None:
         self._loop = loop

@@ -55,7 +55,7 @@ STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 class Machine(Generic[CoreT]):
-    """The process of one node."""
+    """The process of one node, which performs the effects that its core returns."""
 
     core: CoreT
     control: Control
@@ -68,7 +68,7 @@ class Machine(Generic[CoreT]):
         self.loop = Loop(self.tick, self.log.write)
         self.store = Store(config.home, self.loop, self._on_store_trouble)
         self.store.contents.copy_limit = config.copy_limit
-        self._fresh = FreshOutputs(self.loop)
+        self._fresh_outputs = FreshOutputs(self.loop)
         self.is_detached = False  # True once stderr is the log
         self.stop_by: float | None = None  # the deadline, once it is stopping
         self._stuck = ""  # why this node takes no tasks, as the user was last told
@@ -79,7 +79,8 @@ class Machine(Generic[CoreT]):
 
     def identity(self, node_id: str, writer: str, starts: int = 1) -> Identity:
         """Return who this process is, and what it offers to tasks."""
-        config, (cores, memory, _) = self.config, resources.measure()
+        config = self.config
+        cores, memory, _ = resources.measure()
         address = next((own for own, _ in beacons.networks()), "127.0.0.1")
         return Identity(
             node_id=node_id,
@@ -119,8 +120,8 @@ class Machine(Generic[CoreT]):
         )
         self.sandbox.disks.check_room = self.store.check_room
         self._gauges = Gauges(loop, core, self.sandbox, self.streams, links)
-        self._memory = IdleMemory(loop, core.queue, self.task_files.drop_caches)
-        self._copies = KeptCopies(loop, self.streams, self.store, core)
+        self._idle_memory = IdleMemory(loop, core.queue, self.task_files.drop_caches)
+        self._kept_copies = KeptCopies(loop, self.streams, self.store, core)
         serve_pieces(self.streams, self.store)
         self.sharing = MachineSharing(loop, config, core, self.sandbox, self.tell)
         self.streams.handlers[Service.PAUSE] = self.sharing.on_pause
@@ -160,11 +161,11 @@ class Machine(Generic[CoreT]):
     def keep_unsent(self, outputs: Mapping[str, bytes]) -> None:
         """Keep small outputs in memory, to send them ahead of their records."""
         if self.core.replicas.comrades:
-            self._fresh.keep(outputs)
+            self._fresh_outputs.keep(outputs)
 
     def unsent(self) -> Mapping[str, bytes]:
-        """Return those outputs, by digest."""
-        return self._fresh.by_digest
+        """Return the outputs that `keep_unsent` has kept, by digest."""
+        return self._fresh_outputs.by_digest
 
     # --- the event loop ---------------------------------------------------------------
 
@@ -178,24 +179,24 @@ class Machine(Generic[CoreT]):
         address = self.core.executor.offer["address"]
         self.loop.in_thread(resume_metrics, self.config, address)
         # A signal that was ignored at the start, as under nohup, stays ignored.
-        heard = [n for n in STOP_SIGNALS if signal.getsignal(n) != signal.SIG_IGN]
-        self.loop.on_signals(heard, self.stop)
+        handled = [n for n in STOP_SIGNALS if signal.getsignal(n) != signal.SIG_IGN]
+        self.loop.on_signals(handled, self.stop)
 
     def tick(self) -> float:
-        """Perform what the core decides, and return when it next wants a turn."""
+        """Perform the core's effects, and return when it must be called next."""
         for effect in self.core.tick(clock())[0]:
             self._perform(effect)
             self.loop.end_step()
         self.sharing.apply()
-        self._memory.follow()
-        self._copies.follow()
+        self._idle_memory.follow()
+        self._kept_copies.follow()
         self._report_if_stuck()
         self.control.flush()
         net.flush(self._links.values())
         return self.core.next_at  # An effect may have been answered at once.
 
     def _on_busy(self) -> None:
-        """Show the core that this process is awake, and the peers that it is alive."""
+        """During a long step, tell the core and the peers that this process lives."""
         self.core.wake(clock())
         for peer in self.peers():
             self.send(peer, "HEARTBEAT", {"root": ""})
@@ -310,7 +311,7 @@ class Machine(Generic[CoreT]):
                 self.keyring.on_frame(peer, fields)
             elif kind == "OUTPUT":
                 outputs = {self.store.keep_output(o): o for o in outputs_in(fields)}
-                if peer not in self._links:  # It is a ghost, whose ends are passed on.
+                if peer not in self._links:  # A ghost's outputs are passed on.
                     self.keep_unsent(outputs)
             else:
                 self.core.on_frame(peer, kind, fields)
@@ -324,10 +325,12 @@ class Machine(Generic[CoreT]):
             "version": VERSION,
             "wall": time.time(),
             "stuck": self.core.executor.offer["stuck"],
-            "problems": self.store.problems()
-            + (self._notices.problems() if self._notices else [])
-            + self.keyring.problems()
-            + self.sharing.problems(),
+            "problems": [
+                *self.store.problems(),
+                *(self._notices.problems() if self._notices else []),
+                *self.keyring.problems(),
+                *self.sharing.problems(),
+            ],
             "may_sleep": self.sharing.may_sleep(),
             "system": self.core.me.system,
             "launcher": os.path.join(program.FOLDER, program.LAUNCHER),

@@ -1,4 +1,7 @@
-"""Connects a node's core with its files: those of runs, of chains and of results."""
+"""Connects a node's core with the files of its runs, its views and its deliveries.
+
+The parts for workspaces, views and deliveries are imported when first needed.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ if TYPE_CHECKING:
 
 
 class NodeFiles:
-    """One node's working directory, runs' files and deliveries."""
+    """The owner of one node's working directory, workspaces, views and deliveries."""
 
     _core: Core  # only a comrade has one, and only a comrade starts deliveries
     ghost_core: GhostCore  # A ghost sets this instead.
@@ -46,7 +49,7 @@ class NodeFiles:
         self._node_id = node_id
         self._protected = Protected(config.program, config.home, cookie_places(config))
         self.folder = WorkingDirectory(loop, streams, config.directory, self._protected)
-        self._slots: ReusableWorkspaces | None = None
+        self._reusable: ReusableWorkspaces | None = None
         self._has_queue = False
         notes = os.path.join(config.home, "runs")
         contents = owner.store.contents
@@ -74,13 +77,13 @@ class NodeFiles:
             self._workspaces().chains.serve_lost(stream, key, run)
         )
         self.runs.expects_more = lambda record: core.queue.counts[State.WAITING] > 0
-        core.scheduler.traces.on_trace = lambda trace: self._shelve([trace], True)
-        core.scheduler.traces.on_packs = lambda packs: self._shelve(packs, False)
+        core.scheduler.traces.on_trace = lambda trace: self._note_cached([trace], True)
+        core.scheduler.traces.on_packs = lambda packs: self._note_cached(packs, False)
 
     # --- workspaces -------------------------------------------------------------------
 
     def _workspaces(self) -> ReusableWorkspaces:
-        if self._slots is None:
+        if self._reusable is None:
             from node.workspace.earlier_results import ChainQueue, EarlierResults
             from node.workspace.reusable_workspaces import ReusableWorkspaces
             from roles.result_locations import ResultLocator
@@ -92,8 +95,8 @@ class NodeFiles:
                     locator.locate, locator.is_behind, self._core.on_result_lost
                 )
             chains = EarlierResults(self._owner.streams, self._owner.files, queue)
-            self._slots = ReusableWorkspaces(self.runs, chains)
-        return self._slots
+            self._reusable = ReusableWorkspaces(self.runs, chains)
+        return self._reusable
 
     def _open_way(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
         way = self._way_for(runs, recorder)
@@ -106,6 +109,7 @@ class NodeFiles:
         return PipedInput(way, self.runs, record, piece, recorder)
 
     def _way_for(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
+        """Return the object that prepares the files of these runs, by their way."""
         key, record = runs[0]
         if not record.needs.has_workspace:
             return SharedWay(self.runs, runs[0])
@@ -124,7 +128,7 @@ class NodeFiles:
     # --- views ------------------------------------------------------------------------
 
     def try_views(self) -> None:
-        """Find out whether this node can mount views. Until then, it offers them."""
+        """Start a trial mount of a view. Until it fails, the node offers views."""
         if self._offer["viewless"]:
             self._servers.obstacle.resolve(self._offer["viewless"])
         else:
@@ -133,7 +137,7 @@ class NodeFiles:
             spawn(self._servers.try_mounting())
 
     async def has_mounted(self) -> bool:
-        """Wait for that trial, and return whether it worked."""
+        """Wait for the trial mount of `try_views`, and return whether it worked."""
         return not await self._servers.obstacle
 
     def _on_viewless(self, why: str) -> None:
@@ -162,26 +166,35 @@ class NodeFiles:
                     self._deliveries.delivered_at(path) if self._deliveries else 0
                 ),
             )
-            slots = self._workspaces()
-            parts = config, owner.loop, owner.streams, owner.files, slots, site
+            workspaces = self._workspaces()
             queries = (
                 ComradeJobAnswers(owner.loop, self._core)
                 if self._has_queue
                 else GhostJobAnswers(owner.loop, self.ghost_core)
             )
-            self._views = ViewKeeper(
-                ViewParts(*parts, self._offer["lasting_id"], self._servers, queries)
+            parts = ViewParts(
+                config,
+                owner.loop,
+                owner.streams,
+                owner.files,
+                workspaces,
+                site,
+                lasting_id=self._offer["lasting_id"],
+                servers=self._servers,
+                queries=queries,
             )
+            self._views = ViewKeeper(parts)
         return self._views
 
     def parent_at(self, root: str) -> ParentTask | None:
-        """In a thread: return what the run with a `view_root` hands down, if any."""
+        """In a thread: return what tasks added in the view at `root` inherit."""
         return self._views.parent_at(root) if self._views else None
 
     async def _on_chunks(self, stream: Stream, names: list[str]) -> None:
         await self.views().service.serve_chunks(stream, names)
 
-    def _shelve(self, contents: Sequence[Content], are_traces: bool) -> None:
+    def _note_cached(self, contents: Sequence[Content], are_traces: bool) -> None:
+        """List some stored contents as packs or traces, so that they are kept."""
         from node.contents.cached_packs import PACK, TRACE, CachedPacks
 
         owner = self._owner

@@ -21,7 +21,7 @@ class RequestHost(updating.UpdateHost, Protocol):
 
 
 class Requests:
-    """One node's answers."""
+    """One node's handlers for the small requests of other nodes."""
 
     def __init__(self, owner: RequestHost) -> None:
         self._owner = owner

@@ -19,7 +19,7 @@ FOLDER_NAME = "notify"
 
 
 class NoticeServices:
-    """One node's handlers. It also takes up the notices of earlier processes."""
+    """One node's handlers for --notify. It also resumes earlier processes' notices."""
 
     def __init__(self, control: CallContext, tell: Callable[[str], None]) -> None:
         self._control = control

@@ -32,7 +32,7 @@ SUFFIX = ".json"
 
 
 class Notice:
-    """One command, and what has become of it."""
+    """One --notify command, and what has become of it."""
 
     def __init__(self, name: str, fields: Fields) -> None:
         self.name = name  # of its file
@@ -58,7 +58,7 @@ class Notice:
 
 
 class Notices:
-    """One node's notices."""
+    """Keeps one node's --notify commands, and runs each when its job has ended."""
 
     def __init__(self, role: Role, folder: str, tell: Callable[[str], None]) -> None:
         self._role = role
@@ -141,13 +141,15 @@ class Notices:
 
     async def _attend(self, notice: Notice) -> None:
         end = await self._await_end(notice.subject)
-        notice.asking, path = None, os.path.join(self._folder, notice.name)
+        notice.asking = None
+        path = os.path.join(self._folder, notice.name)
         if any(end):
             await self._run(notice, end, path)
         else:
             with suppress(OSError):
                 await self._thread.submit(disk.discard, path)
-        notice.is_over, notice.line = True, notice.line._replace(variables={})
+        notice.is_over = True
+        notice.line = notice.line._replace(variables={})
         self._changed.set()
 
     async def _await_end(self, subject: NoticeSubject) -> JobEnd:

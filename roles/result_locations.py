@@ -18,7 +18,10 @@ if TYPE_CHECKING:
 
 
 class ResultLocator:
-    """Remembers an answer for as long as the core remembers the results behind it."""
+    """Finds the results of the tasks that a task runs after.
+
+    It remembers an answer for as long as the core remembers the results behind it.
+    """
 
     def __init__(self, core: Core) -> None:
         self._core = core
@@ -48,18 +51,29 @@ class ResultLocator:
 
 
 def _locate(result: InheritedResult, heir: Record, is_due: bool) -> ResultLocation:
-    within = (
-        _subdirectory(result.home, heir.home),
-        _subdirectory(heir.home, result.home),
-    )
-    newer_ns = 0, 0
-    if result.home.directory == heir.home.directory or any(within):
+    earlier_within = _subdirectory(result.home, heir.home)
+    later_within = _subdirectory(heir.home, result.home)
+    newer_from_ns = newer_until_ns = 0
+    if result.home.directory == heir.home.directory or earlier_within or later_within:
         # The run's end is by another machine's clock, so it may only narrow the span.
         ended = heir.added if result.ended is None else result.ended
-        newer_ns = int(max(result.added, ended) * 1e9), int(heir.added * 1e9)
-    run = result.key, result.run_key, result.worker
-    flags = result.is_untrusted, is_due, result.may_write_outside
-    return ResultLocation(*run, *result.left, *newer_ns, *within, *flags)
+        newer_from_ns = int(max(result.added, ended) * 1e9)
+        newer_until_ns = int(heir.added * 1e9)
+    size, digest = result.left
+    return ResultLocation(
+        key=result.key,
+        run=result.run_key,
+        worker=result.worker,
+        size=size,
+        digest=digest,
+        newer_from_ns=newer_from_ns,
+        newer_until_ns=newer_until_ns,
+        earlier_within=earlier_within,
+        later_within=later_within,
+        is_untrusted=result.is_untrusted,
+        is_due=is_due,
+        may_write_outside=result.may_write_outside,
+    )
 
 
 def _subdirectory(inner: Home, outer: Home) -> str:

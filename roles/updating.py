@@ -29,7 +29,7 @@ COMRADE_S = 5.0  # and it waits this long for its calls and its ghosts
 
 
 class UpdateHost(Role, Protocol):
-    """A comrade or a ghost."""
+    """The parts of a comrade or a ghost that an update needs."""
 
     control: Control
 

@@ -22,7 +22,7 @@ BYTES_MAX, DISK_SHARE = 512 << 20, 32  # or a 32nd of the disk
 
 
 class CachedPacks:
-    """The list in a state directory."""
+    """The list of the packs and traces that one state directory keeps."""
 
     def __init__(self, state: str, contents: ContentStore) -> None:
         self._folder = f"{state}/views/shelf"
@@ -61,7 +61,8 @@ class CachedPacks:
         for kind, digest in self._listed():
             size = contents.held.get(digest, 0)
             if size <= room and counts[kind] < COUNTS_MAX.get(kind, 0):
-                room, counts[kind] = room - size, counts[kind] + 1
+                room -= size
+                counts[kind] += 1
             elif digest not in spared:
                 excess[digest] = kind
         if excess:

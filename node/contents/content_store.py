@@ -533,7 +533,7 @@ class ContentStore:
         return not (is_in_use or self.is_fresh(digest))
 
     def drop_copy(self, digest: str, unused_since: float) -> None:
-        """Like `drop`, but a user's file goes on standing for the content."""
+        """Like `drop`, but keep any reference to a user's file with this content."""
         with self._lock:
             if self._is_idle(digest, unused_since):
                 self.unlink(digest)

@@ -80,7 +80,8 @@ def unchanging_pieces(path: str) -> Generator[bytes, None, None]:
         if not stat.S_ISREG(before.st_mode):
             raise OSError(errno.EINVAL, "it is not a regular file")
         # Setting up a buffer of the usual size takes longer than reading a small file.
-        total, size = 0, min(before.st_size or PIECE_BYTES, PIECE_BYTES)
+        total = 0
+        size = min(before.st_size or PIECE_BYTES, PIECE_BYTES)
         for piece in iter(lambda: os.read(fd, size), b""):
             total += len(piece)
             if before.st_size and total > before.st_size:  # files of /proc claim 0

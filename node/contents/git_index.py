@@ -15,7 +15,9 @@ from node.contents.content_store import digest_of_all, pieces_of
 
 HEADER = struct.Struct(">4sII")  # signature, version, number of entries
 EXTENSION = struct.Struct(">4sI")  # signature, size
-STATUS_BYTES, MODE_AT, FLAGS_BYTES = 40, 24, 2
+STATUS_BYTES = 40
+MODE_AT = 24
+FLAGS_BYTES = 2
 HASH_BYTES = 20, 32  # SHA-1 or SHA-256; the file does not say which
 EXTENDED = 0x40  # in the first byte of an entry's flags: two more bytes follow
 CACHES = b"TREE", b"UNTR", b"FSMN", b"EOIE", b"IEOT"  # among the extensions

@@ -24,7 +24,7 @@ _WORKTREE_RECORD = re.compile(r"/worktrees/[^/]+/gitdir\Z")
 
 
 class GitLink(NamedTuple):
-    """Where a reference leads."""
+    """The target of one path through which a git repository refers to a folder."""
 
     target: str  # absolute, and without links
     is_relative: bool  # Only then does it work in a copy of the directory.

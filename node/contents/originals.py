@@ -25,10 +25,7 @@ TOUCHED = "its status changed while it was read"
 
 
 class Originals:
-    """Those of one state directory.
-
-    `on_found` gets a content's digest and size, and `on_changed` its digest and a path.
-    """
+    """The contents that one store has as references to a user's files."""
 
     def __init__(
         self,
@@ -218,7 +215,7 @@ def look_at(status: os.stat_result) -> tuple[int, ...]:
 
 
 def _open(path: str) -> BinaryIO:
-    """A FIFO in its place must not block us."""
+    """Open a file for reading, without blocking if a FIFO has taken its place."""
     return open(
         path, "rb", 0, opener=lambda p, flags: os.open(p, flags | os.O_NONBLOCK)
     )

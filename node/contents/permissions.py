@@ -28,7 +28,8 @@ from node.contents.filesystem import set_mode
 from node.contents.manifest import UNKNOWN_MODE, Entry, Kind
 
 ACCESS_ACL, DEFAULT_ACL = "system.posix_acl_access", "system.posix_acl_default"
-ACL_HEADER_BYTES, ACL_ENTRY = 4, struct.Struct("<HHI")  # tag, rights, user or group
+ACL_HEADER_BYTES = 4
+ACL_ENTRY = struct.Struct("<HHI")  # tag, rights, user or group
 OWNER, OWNING_GROUP, MASK, OTHERS = 0x01, 0x04, 0x10, 0x20  # tags
 READ_WRITE = 0o066  # the rights of the group and of others that protect contents
 SEVERAL = "several"  # the audience of what resembles inputs with different ones

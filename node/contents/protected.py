@@ -62,6 +62,8 @@ class Protected:
 
 
 class _Paths(NamedTuple):
+    """The paths that Protected compares with."""
+
     program: str
     state: str
     files: set[str]

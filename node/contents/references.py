@@ -106,10 +106,9 @@ def _summary(file: str | int, status: os.stat_result) -> str:
 
 
 class ReferenceTable:
-    """That of a state directory. Any thread may use it; errors are OSErrors.
+    """The database of one state directory's references.
 
-    A damaged table is started afresh. That destroys nothing: the tasks that need its
-    files fail, and can be retried.
+    Any thread may use it. Its errors are OSErrors.
     """
 
     def __init__(self, home: str) -> None:
@@ -149,7 +148,7 @@ class ReferenceTable:
         return self._select("owner = ? AND owner != ''", manifest)
 
     def like(self, status: os.stat_result) -> list[Reference]:
-        """Return those to whole files with the size and modification time of one."""
+        """Return the references to whole files with this size and time."""
         return self._select(
             "size = ? AND modified_ns = ? AND NOT stop", *_numbers(status)[:2]
         )

@@ -1,4 +1,4 @@
-"""One result at its destination: what placing its directories and files have in common.
+"""The state that the steps of placing one result share.
 
 Everything here may block, so it runs in a thread.
 """
@@ -26,15 +26,16 @@ from node.delivery.writers import Writer
 
 
 class Arrival:
-    """A result on its way into `top`, an existing directory without links.
+    """The state and the rules for placing one result in the directory `top`.
 
-    With `overwrite` false, every existing file stays as it is. With `is_outside`, it is
-    the part of a result that lies outside the task's directory.
+    `top` exists, and its path has no links. With `overwrite` false, every existing file
+    stays as it is. With `is_outside`, the manifest is the part of a result that lies
+    outside the task's directory.
     """
 
     def __init__(
         self,
-        home: DeliverySite,
+        site: DeliverySite,
         top: str,
         manifest: Manifest,
         origin: Origin,
@@ -43,7 +44,7 @@ class Arrival:
     ) -> None:
         if manifest.is_confined:
             origin = origin._replace(is_untrusted=True)
-        self.home = home
+        self.site = site
         self.top = top
         self.manifest = manifest
         self.origin = origin
@@ -52,13 +53,14 @@ class Arrival:
         self.notes = list(manifest.notes)
         self.problems = list(manifest.problems)
         self.is_whole = True  # false once an entry has been left out
-        self.earlier = home.journal.of_run(origin.run) if overwrite else {}
+        # What an interrupted delivery of this run has placed, by path in the result.
+        self.earlier = site.journal.of_run(origin.run) if overwrite else {}
         self.placed = Spellings()  # the paths that hold this result
         self.files: dict[str, DeliveredFile] = {}  # by their paths in the result
         self._expected: dict[str, Entry] = {}  # by the paths that they are to have
         self.changed_folders: set[str] = set()  # to be synced
         self._creation_limits: dict[str, int] = {}  # by directory
-        self._lead = "/" if as_task_sees(top) == "/" else ""  # of a path in a note
+        self._prefix = "/" if as_task_sees(top) == "/" else ""  # begins paths in notes
 
     @property
     def is_trusted(self) -> bool:
@@ -68,19 +70,23 @@ class Arrival:
         return origin.succeeded and origin.had_everything and is_complete
 
     def may_touch(self, full: str) -> bool:
-        """Return whether the result's worker has any say over a path without links."""
+        """Return whether the result's worker may change a path, given without links."""
         if self.origin.is_untrusted:
-            return is_inside(self.top, full, self.home.protected)
+            return is_inside(self.top, full, self.site.protected)
         return True
 
     def is_replaceable(self, full: str, status: os.stat_result) -> bool:
         """Return whether what is at a path may give way to the result at all."""
         is_plain = stat.S_ISREG(status.st_mode) or stat.S_ISLNK(status.st_mode)
-        is_open = self.overwrite and not self.home.protected.covers(full)
+        is_open = self.overwrite and not self.site.protected.covers(full)
         return is_plain and is_open and self.may_touch(full)
 
     def may_displace(self, full: str, status: os.stat_result) -> bool:
-        """Outside the directory, a result may change only what its chain has placed."""
+        """Return whether the result may change a file that exists.
+
+        Outside the task's directory, the file must have been delivered by a try of this
+        task, or by a task that it ran after.
+        """
         if not self.is_outside:
             return True
         row = self.delivery_at(full, status)
@@ -89,7 +95,7 @@ class Arrival:
 
     def delivery_at(self, full: str, status: os.stat_result) -> Delivered | None:
         """Return the delivery that has put a file's present contents there, if any."""
-        row = self.home.journal.at(full)
+        row = self.site.journal.at(full)
         return row if row and row.version == version_at(full, status) else None
 
     def note_placed(self, full: str) -> None:
@@ -109,19 +115,20 @@ class Arrival:
 
     def writers(self, full: str, status: os.stat_result) -> list[Writer]:
         """Return who would go on writing to a file after it has lost its name."""
-        return self.home.writers.of(full, status, self.origin.added_ns)
+        return self.site.writers.of(full, status, self.origin.added_ns)
 
     def keep_version(self, full: str, status: os.stat_result, is_leaving: bool) -> None:
         """Keep a file for unfinished tasks, before it loses its name or changes."""
         origin = self.origin
-        contents = self.home.contents
-        if not origin.has_others or self.home.kept is None:
+        contents = self.site.contents
+        if not origin.has_others or self.site.kept is None:
             return
         is_in_place = keep_for_tasks(contents, full, status, origin.spent, is_leaving)
-        # To keep these for any task that may open them would double a library.
-        most = LARGE_BYTES if origin.is_large else contents.copy_limit
-        if not is_in_place and status.st_size <= most:
-            self.home.kept.keep(full, status, is_leaving)
+        # A job with large data keeps only small files. Keeping every file that a task
+        # might open would double the space that the data takes.
+        size_max = LARGE_BYTES if origin.is_large else contents.copy_limit
+        if not is_in_place and status.st_size <= size_max:
+            self.site.kept.keep(full, status, is_leaving)
 
     def free_name(self, entry: Entry, full: str, ending: str) -> str:
         """Return the first numbered name that neither the disk nor the result has."""
@@ -185,13 +192,13 @@ class Arrival:
 
     def shown(self, path: str) -> str:
         """Return a path of the result as a note names it."""
-        return abridged(self._lead + path)
+        return abridged(self._prefix + path)
 
     def describe(self, action: Action, entry: Entry, other: str, who: str = "") -> str:
         """Return the note for an action that involves a second name."""
         shown = other
         if other.startswith(self.top.rstrip("/") + "/"):
-            shown = self._lead + os.path.relpath(other, self.top)
+            shown = self._prefix + os.path.relpath(other, self.top)
         return action.value.format(path=self.shown(entry.path), other=shown, who=who)
 
     def note(self, note: str) -> None:
@@ -210,9 +217,20 @@ class Arrival:
         elif provenance is None:
             provenance = Provenance.RESULT if origin.succeeded else Provenance.LEFTOVER
         if self.overwrite:
-            what = (full, entry.path, note, entry.version, entry.size, provenance)
-            whose = (origin.run, origin.task, origin.task_order, origin.job)
-            self.home.journal.add(Delivered(*what, *whose, time.time_ns()))
+            row = Delivered(
+                path=full,
+                entry=entry.path,
+                note=note,
+                version=entry.version,
+                size=entry.size,
+                provenance=provenance,
+                run=origin.run,
+                task=origin.task,
+                task_order=origin.task_order,
+                job=origin.job,
+                time_ns=time.time_ns(),
+            )
+            self.site.journal.add(row)
 
 
 def _beside(entry: Entry, other: str) -> str:

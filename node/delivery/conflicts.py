@@ -9,9 +9,10 @@ an input or an earlier delivery, and the task     replaced
   succeeded with everything that it named
 anything else                                     replaced; kept as NAME.~1~
 
-The task saw a directory where home has a link, so a program may have entered it that
-would have passed the link by. Behind a link, an input therefore counts as one only if
-the line names it, and it stays if nothing suggests that the line follows the link.
+Where the caller's directory has a symbolic link to a directory, the task saw a real
+directory. A program may have entered it that would not have followed the link. So a
+file behind a link counts as an input only if the command line names it, and it is not
+replaced at all if nothing suggests that the command follows the link.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ USUAL_UMASK = 0o002  # assumed for a caller whose own is unknown
 
 
 class Origin(NamedTuple):
-    """The run that a result comes from."""
+    """The facts about a run that decide how its result is placed."""
 
     run: str
     task: str  # the key of the task's first try
@@ -40,19 +41,19 @@ class Origin(NamedTuple):
     added_ns: int  # when the task was added, by the clock of the machine at home
     succeeded: bool
     had_everything: bool  # nothing that its command names was withheld
-    mirror: bool
+    mirror: bool  # --mirror: what the task removed is removed at home too
     umask: int = USUAL_UMASK  # the caller's
     is_untrusted: bool = False  # the worker is not one of the user's machines
-    has_others: bool = False  # unfinished tasks that may need a replaced version
+    has_others: bool = False  # Unfinished tasks may still need a replaced file.
     may_write_outside: bool = False  # It ran in a full view.
     key: str = ""  # of this try, after which release 1.0 named its temporary file
     is_large: bool = False  # see LargeData
     spent: Sequence[str] = ()  # the digests of its inputs that no unfinished task needs
-    is_needed: bool = True  # A part of the result has a further use in the store.
+    is_needed: bool = True  # Other tasks need a part of the result from the store.
 
 
 class Occupant(NamedTuple):
-    """The file or link that has the name now."""
+    """The file or link that is at the path where an entry is to go."""
 
     version: str  # empty if it is certain to match none that we know
     is_recent: bool  # its status has changed since the task was added
@@ -109,7 +110,7 @@ def decide(
 
 
 def _conflict(entry: Entry, occupant: Occupant, origin: Origin) -> Action | None:
-    """Return whom the result must yield to, if anyone."""
+    """Return how to yield if the user or another task changed the file, or None."""
     delivered = occupant.delivered
     if delivered is not None:
         if delivered.task == origin.task:

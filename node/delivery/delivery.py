@@ -55,7 +55,7 @@ from records.ended import HOME_IS_GONE, RESULT_CHANGED
 from records.units import format_size
 
 ATTEMPTS = 6  # then the result counts as lost; its worker may be restarting meanwhile
-JOBS_MAX = 20  # whose delivered bytes are counted
+JOBS_MAX = 20  # The delivered bytes are counted for this many recent jobs.
 PAUSE_S = 2.0  # between two attempts
 
 
@@ -76,7 +76,7 @@ class DeliveryOutcome(NamedTuple):
 
 
 class DeliveryRequest(NamedTuple):
-    """One result, and where it is to go."""
+    """A request to place one result in a directory."""
 
     directory: str
     overwrite: bool  # false for leoronic_get, which also creates the directory
@@ -85,7 +85,8 @@ class DeliveryRequest(NamedTuple):
     job_index: str  # the digest of the index that has the job's scope, if any
     holders: Sequence[str]  # the nodes that may have these contents; the worker first
     origin: Origin
-    is_lasting: bool = False  # This is the delivery of a result that a record names.
+    # Whether the store may refer to the delivered files instead of keeping copies.
+    is_lasting: bool = False
 
 
 class Deliveries:
@@ -98,18 +99,19 @@ class Deliveries:
         streams: Streams,
         transfers: Transfers,
         contents: ContentStore,
-        home: DeliverySite,
+        site: DeliverySite,
     ) -> None:
         self._node = node
         self._loop = loop
         self._streams = streams
         self._transfers = transfers
         self._contents = contents
-        self._home = home
-        self._stale = StaleTemporaries(home.journal)
+        self._site = site
+        self._stale = StaleTemporaries(site.journal)
         self._threads: dict[str, DirectoryThread[DeliveryOutcome]] = {}  # by directory
         self._delivered: dict[str, int] = {}  # bytes, by job; the latest is last
-        self._latest_rules: tuple[str, OutsideWrites | None] = ("", None)  # by index
+        # The latest result of `_rules`, after the digest of the index that it is for.
+        self._latest_rules: tuple[str, OutsideWrites | None] = ("", None)
 
     async def deliver(self, node: str, request: DeliveryRequest) -> DeliveryOutcome:
         """Deliver a result on this machine or on a ghost's."""
@@ -186,28 +188,31 @@ class Deliveries:
 
         Returns whether they are to leave the store with their delivery.
         """
-        wanted = (
-            [*request.large] if has_manifest else [request.manifest, *request.large]
-        )
+        wanted = list(request.large)
+        if not has_manifest:
+            wanted.insert(0, request.manifest)
         if not wanted:
             return False
         size = sum(size for size, _ in wanted)
         try:
             is_fetched, is_moved = await self._loop.in_thread(
-                self._choose_route, request, size, self._count(request, size)
+                self._choose_route, request, size, self._count_job_bytes(request, size)
             )
         except OSError:
             return False
-        for size, digest in wanted if is_fetched else ():
+        if not is_fetched:
+            return is_moved
+        for size, digest in wanted:
             if request.overwrite or not self._contents.originals.has(digest):
                 await self._transfers.find(digest, size, request.holders[0], True)
         return is_moved
 
-    def _count(self, request: DeliveryRequest, size: int) -> int:
-        """Return the size of the results of a job so far, with those of a request."""
+    def _count_job_bytes(self, request: DeliveryRequest, size: int) -> int:
+        """Add a result's size to its job's total, and return that total."""
         job = request.origin.job
         if job and request.overwrite:
-            size = self._delivered[job] = self._delivered.pop(job, 0) + size
+            size += self._delivered.pop(job, 0)
+            self._delivered[job] = size
             for oldest in list(self._delivered)[:-JOBS_MAX]:
                 del self._delivered[oldest]
         return size
@@ -243,11 +248,11 @@ class Deliveries:
                     manifest = gathered(manifest)
                 self._stale.remove_of_result(top, manifest, request.origin, staging)
                 placement = ResultPlacement(
-                    self._home, top, manifest, request.origin, request.overwrite
+                    self._site, top, manifest, request.origin, request.overwrite
                 )
                 if is_moved:
                     staging.link = partial(single_copies.link_stored, self._contents)
-                with self._referring(request, manifest, placement):
+                with self._referring_to_files(request, manifest, placement):
                     # If this fails, --mirror must keep the files that were moved there.
                     if manifest.outside:
                         yield from self._place_outside(
@@ -274,11 +279,12 @@ class Deliveries:
         )
 
     @contextmanager
-    def _referring(
+    def _referring_to_files(
         self, request: DeliveryRequest, manifest: Manifest, placement: ResultPlacement
     ) -> Iterator[None]:
-        """Let the files that a placement delivers stand for the stored result."""
-        contents, (size, digest) = self._contents, request.manifest
+        """After a placement, let the store refer to the delivered files as contents."""
+        contents = self._contents
+        size, digest = request.manifest
         try:
             yield
         finally:
@@ -302,10 +308,10 @@ class Deliveries:
         root = _root(request)
         is_entitled = origin.may_write_outside and not manifest.is_confined
         rules = self._rules(request) if is_entitled else None
-        part = permitted_part(manifest, root, rules, self._home.protected)
+        part = permitted_part(manifest, root, rules, self._site.protected)
         origin = origin._replace(run=origin.run + " outside")
         placement = ResultPlacement(
-            self._home, root, part, origin, True, is_outside=True
+            self._site, root, part, origin, overwrite=True, is_outside=True
         )
         with self._staging(request, "outside") as staging:
             self._stale.remove_of_result(root, part, origin, staging)
@@ -320,7 +326,7 @@ class Deliveries:
         inside.problems += placement.problems
 
     def _rules(self, request: DeliveryRequest) -> OutsideWrites | None:
-        """Return the rules for a job's scope; None if no node has its index."""
+        """Return where a job may write outside; None if no node has its index."""
         digest, rules = self._latest_rules
         if digest == request.job_index:
             return rules
@@ -337,7 +343,7 @@ class Deliveries:
     def _staging(self, request: DeliveryRequest, purpose: str) -> Iterator[Staging]:
         # No result can contain a name that follows from its own digest.
         name = f"{purpose} {request.origin.run} {request.manifest[1]}"
-        journal = self._home.journal
+        journal = self._site.journal
         prefix = prefix_of(name)
         note = partial(journal.note_staging, request.directory, prefix)
         try:
@@ -396,7 +402,10 @@ def _root(request: DeliveryRequest) -> str:
 
 
 def _destination(request: DeliveryRequest) -> str:
-    """Return the destination without links. A home is never created again."""
+    """Return the destination without links.
+
+    The directory of leoronic_get is created, but a task's home that is gone is not.
+    """
     if not request.overwrite:
         missing = missing_directories(request.directory)
         make_directories(request.directory, 0o755 & ~request.origin.umask)

@@ -63,10 +63,8 @@ class DeliverySite:
         is_equal = base == stat_version(status.st_size, status.st_mtime_ns)
         if is_in_place(base):
             with suppress(OSError):
-                references, status = (
-                    self.contents.originals.references(base),
-                    os.stat(path),
-                )
+                references = self.contents.originals.references(base)
+                status = os.stat(path)
                 is_equal = any(each.describes(path, status) for each in references)
         return is_equal and not sqlite_files.has_log(path)
 

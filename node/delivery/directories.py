@@ -59,7 +59,7 @@ class Directories:
         entry = arrival.manifest.entries.get(path, implied)
         full = os.path.join(self._found[parent], name)
         if not self._is_usable(entry, full):
-            with arrival.home.locked(full):
+            with arrival.site.locked(full):
                 full = self._make(entry, full)
         real = real_path(full)
         if real != full or parent in self._linked:
@@ -110,7 +110,7 @@ class Directories:
         is_meant = entry.base != DIRECTORY_VERSION or entry.is_recreated
         if not (entry.base and is_meant and self._arrival.is_replaceable(full, status)):
             return False
-        is_as_given = self._arrival.home.is_as_given(entry.base, full, status)
+        is_as_given = self._arrival.site.is_as_given(entry.base, full, status)
         return is_as_given and self._arrival.may_displace(full, status)
 
     def _other_name(self, entry: Entry, full: str) -> str:
@@ -119,7 +119,7 @@ class Directories:
         for other in numbered(full, OTHER):
             if not os.path.lexists(other):
                 break
-            row = arrival.home.journal.at(other)
+            row = arrival.site.journal.at(other)
             if row and row.job and _is_directory(other):
                 if (row.job, row.entry) == (arrival.origin.job, entry.path):
                     return other

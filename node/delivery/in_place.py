@@ -62,7 +62,7 @@ def reaches_hard_links(
 
 
 class InPlace:
-    """One staged entry, and the regular file with this status that is to take it."""
+    """Writes one staged entry into the existing regular file with this status."""
 
     def __init__(
         self,

@@ -70,8 +70,8 @@ from node.errors import words
 from records.compat import NamedTuple
 from records.ended import RESULT_CHANGED
 
-SKEW_NS = 3 * 10**9  # a greater difference is another clock, not a coarse one
-LOOKS_MAX = 3  # at a name whose file keeps changing while we look
+SKEW_NS = 3 * 10**9  # A file's time that is further off comes from another clock.
+LOOKS_MAX = 3  # how often a file is examined if it changes meanwhile
 REPLACING = (Action.REPLACE, Action.BACK_UP)
 CHANGING = (*REPLACING, Action.REFRESH)
 REFUSED_LINKS = "{} stayed behind: " + LINKS_RULE
@@ -80,7 +80,7 @@ RESERVED = "later tasks do not see {}: Leoronic uses such names for its own file
 
 
 class Choice(NamedTuple):
-    """What to do with a staged entry."""
+    """The decision about one staged entry, and what it was based on."""
 
     action: Action
     status: os.stat_result | None  # of what has the name now
@@ -88,11 +88,11 @@ class Choice(NamedTuple):
 
 
 class ResultPlacement:
-    """One result on its way into `top`; the arguments are those of an Arrival."""
+    """Places one result in the directory `top`. Arrival explains the arguments."""
 
     def __init__(
         self,
-        home: DeliverySite,
+        site: DeliverySite,
         top: str,
         manifest: Manifest,
         origin: Origin,
@@ -101,7 +101,7 @@ class ResultPlacement:
     ) -> None:
         manifest = manifest if overwrite else set_apart(manifest, top)
         self._arrival = arrival = Arrival(
-            home, top, manifest, origin, overwrite, is_outside
+            site, top, manifest, origin, overwrite, is_outside
         )
         self.notes = arrival.notes
         self.problems = arrival.problems
@@ -116,12 +116,15 @@ class ResultPlacement:
         self._numbers = {path: n for n, path in enumerate(sorted(manifest.entries))}
 
     def run(self, staging: Staging) -> None:
-        """Take all `steps` without sharing the syncs."""
+        """Place the result alone, without sharing its syncs with other deliveries."""
         for paths in self.steps(staging):
             sync_all(paths)
 
     def steps(self, staging: Staging) -> Steps[None]:
-        """Place everything. Raises ContentUnavailable before any file is replaced."""
+        """Place the result. Each yield gives paths that the caller must sync.
+
+        If it raises ContentUnavailable, no file has been replaced.
+        """
         arrival = self._arrival
         manifest = self._arrival.manifest
         changes = self._repository_changes()
@@ -139,13 +142,14 @@ class ResultPlacement:
         changes = [each for each in changes if self._stage_repository(each, staging)]
         yield staging.files()
         self._times = self._local_times()
-        # If one is withheld, the files that the task has stashed there need backups.
+        # Repositories come first. If one is left as it is, files that the task has
+        # stashed in it are not there, so replacing them needs backups.
         for change in changes:
             entries += self._commit_repository(change, staging)
         # New files come first: one of them may hold what a replaced input held.
         for each in sorted(staged, key=lambda each: bool(each.entry.base)):
             with self._noting_problems(each.entry):
-                with arrival.home.locked(each.destination):
+                with arrival.site.locked(each.destination):
                     self._commit(each, staging)
         self._finish(entries)
         self._note_lists(entries)
@@ -154,7 +158,8 @@ class ResultPlacement:
     def _local_times(self) -> dict[str, int]:
         origin = self._arrival.origin
         entries = self._arrival.manifest.entries.values()
-        # What it ran after may have got this machine's time, and must stay older.
+        # Results of the tasks that it ran after may have been given this machine's
+        # time, and they must stay older than this result.
         if origin.after or self._skew_ns or not self._arrival.overwrite:
             return local_times(entries, lambda: self._now_ns)
         return local_times(entries, lambda: self._now_ns, origin.added_ns)
@@ -168,12 +173,11 @@ class ResultPlacement:
             (reserved, RESERVED),
         ):
             if paths:
-                self.notes.append(
-                    note.format(listed([*map(self._arrival.shown, paths)]))
-                )
+                shown = [self._arrival.shown(path) for path in paths]
+                self.notes.append(note.format(listed(shown)))
 
     def _finish(self, entries: list[Entry]) -> None:
-        """Remove names and close directories: each after all that is in it."""
+        """Carry out the removals and finish the directories, the deepest first."""
 
         def order(entry: Entry) -> tuple[int, bool]:  # A database precedes its log.
             return -entry.path.count("/"), bool(sqlite_files.database_of(entry.path))
@@ -197,11 +201,11 @@ class ResultPlacement:
     # --- repositories -----------------------------------------------------------------
 
     def _repository_changes(self) -> list[RepositoryChange]:
-        """Return those that are more than a removal which will only be reported."""
+        """Return the changes to repositories, except merely reported removals."""
         arrival = self._arrival
-        found = (
-            by_repository(arrival.manifest, arrival.top) if arrival.overwrite else {}
-        )
+        if not arrival.overwrite:
+            return []
+        found = by_repository(arrival.manifest, arrival.top)
         may_remove = arrival.origin.mirror and arrival.is_trusted
         changes = (RepositoryChange(arrival, *each) for each in sorted(found.items()))
         return [
@@ -212,7 +216,7 @@ class ResultPlacement:
         ]
 
     def _stage_repository(self, change: RepositoryChange, staging: Staging) -> bool:
-        """Stage its files in one existing folder; return whether it is to go on."""
+        """Stage a repository's files in one folder; return whether to commit them."""
         if change.is_trivial or change.is_removal:
             return change.is_removal
         parent, _, name = change.root.rpartition("/")
@@ -240,14 +244,16 @@ class ResultPlacement:
         arrival = self._arrival
         entries = list(change.entries.values())
         with self._noting_problems(Entry(change.root, Kind.DIRECTORY)):
-            with arrival.home.locked(real_path(change.full) + "/"):
+            with arrival.site.locked(real_path(change.full) + "/"):
                 why = change.objection(arrival.origin.added_ns + (self._skew_ns or 0))
                 if why:
                     self._withhold(change, why)
                 elif change.is_removal:
                     return entries
                 else:
-                    change.apply(self._directories, partial(self._put, staging))
+                    change.apply(
+                        self._directories, partial(self._place_in_repository, staging)
+                    )
                     change.record(is_withheld=False)
                     return [each for each in entries if each.kind is Kind.DIRECTORY]
         return []
@@ -257,7 +263,9 @@ class ResultPlacement:
         root = self._arrival.shown(change.root)
         self.problems.append(f"the repository {root} was left as it is: {why}")
 
-    def _put(self, staging: Staging, staged: StagedEntry, is_there: bool) -> None:
+    def _place_in_repository(
+        self, staging: Staging, staged: StagedEntry, is_there: bool
+    ) -> None:
         """Place a file of a repository. Its hard links belong to other clones."""
         arrival = self._arrival
         full = staged.destination
@@ -390,7 +398,7 @@ class ResultPlacement:
             return Action.CONFINE if is_barred else Action.YIELD_AT_LINK
         if entry.version == entry.base and has_log(full, status):
             return Action.REFRESH  # The task has only read it, whatever came since.
-        is_base = arrival.home.matches_status(entry.base, full, status)
+        is_base = arrival.site.matches_status(entry.base, full, status)
         occupant = self._occupant(staged, status, is_base)
         if is_base:
             entry = entry._replace(base=occupant.version)
@@ -406,10 +414,10 @@ class ResultPlacement:
     ) -> Occupant:
         entry = staged.entry
         full = staged.destination
-        delivered = self._arrival.home.journal.at(full)
+        delivered = self._arrival.site.journal.at(full)
         sizes = (entry.size, delivered.size if delivered else None)
         may_match = (
-            entry.base or status.st_size in sizes or stat.S_ISLNK(status.st_mode)
+            bool(entry.base) or status.st_size in sizes or stat.S_ISLNK(status.st_mode)
         )
         if is_base and stat.S_ISREG(status.st_mode) and status.st_size not in sizes:
             version = entry.base  # Its hash could match nothing.
@@ -444,7 +452,7 @@ class ResultPlacement:
                 who = listed(sorted({writer.who for writer in writers}))
                 self._place_beside(staged, refusal, status, who)
                 staging.placed(staged.temporary)
-        elif status is None or not self._write_shared(staged, action, status):
+        elif status is None or not self._write_hard_linked(staged, action, status):
             if status is not None:
                 arrival.keep_version(full, status, action is Action.REPLACE)
             self._set_aside_logs(staged)
@@ -453,7 +461,7 @@ class ResultPlacement:
         if status is not None or arrival.earlier:
             clean_up(staged.temporary)
 
-    def _write_shared(
+    def _write_hard_linked(
         self, staged: StagedEntry, action: Action, status: os.stat_result
     ) -> bool:
         """Write into a file with hard links if the task did; return whether we did."""
@@ -527,6 +535,7 @@ class ResultPlacement:
         arrival.note(note)
 
     def _refresh(self, staged: StagedEntry, status: os.stat_result) -> None:
+        """Set the mode and time of a file that already has the right contents."""
         arrival = self._arrival
         entry = staged.entry
         full = staged.destination
@@ -535,7 +544,7 @@ class ResultPlacement:
         if not (staged.is_behind_link and entry.reach is Reach.UNLIKELY):
             set_time(full, self._times[entry.path], is_link=entry.kind is Kind.LINK)
         provenance = Provenance.USER
-        before = arrival.home.journal.at(full)
+        before = arrival.site.journal.at(full)
         if before is not None and before.version == entry.version:
             provenance = before.provenance
         if provenance is Provenance.LEFTOVER and arrival.origin.succeeded:
@@ -546,7 +555,10 @@ class ResultPlacement:
     def _set_attributes(
         self, staged: StagedEntry, occupant: os.stat_result | None, limit: int = 0o777
     ) -> None:
-        """Prepare a staged entry; it takes after a file that has its name."""
+        """Give a staged entry its time and mode.
+
+        If a regular file has its name now, the entry inherits that file's permissions.
+        """
         arrival = self._arrival
         entry = staged.entry
         temporary = staged.temporary

@@ -26,7 +26,7 @@ from node.delivery.spelling import respell
 
 
 class Removals:
-    """Those of one arrival."""
+    """Carries out or reports the removals in one task's result."""
 
     def __init__(self, arrival: Arrival) -> None:
         self._arrival = arrival
@@ -45,7 +45,7 @@ class Removals:
         named = os.path.join(arrival.top, entry.path)
         parent, name = os.path.split(named)
         full = os.path.join(real_path(parent), name)
-        with arrival.home.locked(full):
+        with arrival.site.locked(full):
             status = status_of(full)
             if status is None or sqlite_files.is_database(
                 sqlite_files.database_of(full)
@@ -75,7 +75,7 @@ class Removals:
             return "it is outside the directory"
         if not arrival.is_trusted:
             return "the result is incomplete"
-        if arrival.home.protected.covers(full):
+        if arrival.site.protected.covers(full):
             return "it is a part of Leoronic"
         if not arrival.may_touch(full):
             return confinement.MAY_NOT_CHANGE
@@ -90,7 +90,7 @@ class Removals:
             return "the result is there now"
         if result:  # The task changed only the spelling.
             respell(result)
-        elif not self._arrival.home.is_as_given(entry.base, full, status):
+        elif not self._arrival.site.is_as_given(entry.base, full, status):
             return "it has changed"
         elif not stat.S_ISDIR(status.st_mode):
             writers = self._arrival.writers(full, status)

@@ -138,13 +138,13 @@ class RepositoryChange:
         why = why or next(filter(None, map(self._obstacle, self._pending)), "")
         if why or self._has_lost_files() or self._has_news(added_ns):
             return why or self._changed()
-        withheld = arrival.home.journal.withheld_from(self.full)
+        withheld = arrival.site.journal.withheld_from(self.full)
         return "" if withheld.isdisjoint(arrival.origin.after) else UNFOUNDED
 
     def record(self, is_withheld: bool) -> None:
         """Note its fate for later steps, whose refs may point to its commits."""
         arrival = self._arrival
-        arrival.home.journal.set_withheld(self.full, arrival.origin.task, is_withheld)
+        arrival.site.journal.set_withheld(self.full, arrival.origin.task, is_withheld)
 
     def _changed(self) -> str:
         return "another one is here already" if self._is_new else CHANGED
@@ -203,7 +203,7 @@ class RepositoryChange:
         shown = arrival.shown(entry.path)
         status = status_of(full)
         is_behind_link = full != os.path.join(arrival.top, entry.path)
-        if not arrival.may_touch(full) or arrival.home.protected.covers(full):
+        if not arrival.may_touch(full) or arrival.site.protected.covers(full):
             return f"this job may not write to {shown}"
         if not _may_create(full):
             return f"the folder of {shown} is read-only"

@@ -44,7 +44,8 @@ def link_stored(contents: ContentStore, digest: str, path: str) -> bool:
     with _linking, suppress(OSError):
         status = os.lstat(stored)
         with create_temporary(path) as file:
-            new, attributes = os.fstat(file.fileno()), attributes_of(file.fileno())
+            new = os.fstat(file.fileno())
+            attributes = attributes_of(file.fileno())
         os.unlink(path)
         if status.st_nlink > 1 or _ownership(status) != _ownership(new):
             return False

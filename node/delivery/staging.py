@@ -26,7 +26,8 @@ Copies = Callable[[str], Iterable[Pieces]]
 class ContentUnavailable(Exception):
     """No node has an intact copy of a part of the result.
 
-    `changed` is not empty if a delivered file stood for it, and may be its path.
+    `changed` is set if a store referred to a delivered file that has changed since. It
+    is that file's path, or a phrase for the user if the file is on another node.
     """
 
     def __init__(self, what: str, changed: str = "") -> None:
@@ -63,7 +64,8 @@ class Staging:
         self.prefix = prefix_of(name)
         self._copies = copies
         self._on_folder = on_folder
-        # Gives a content a path without writing it, and returns whether it could.
+        # Given a digest and a path, links the stored content there instead of copying
+        # it, and returns whether it could.
         self.link: Callable[[str, str], bool] = lambda digest, path: False
         self._changed = ""
         self._folders: set[str] = set()
@@ -108,7 +110,7 @@ class Staging:
         del self._pending[path]
 
     def files(self) -> list[str]:
-        """Return the regular files that wait, which are to be synced."""
+        """Return the temporary regular files, which must be synced before renaming."""
         return [path for path in self._pending if not os.path.islink(path)]
 
     def _write(self, pieces: Pieces, digest: str, path: str) -> bool:

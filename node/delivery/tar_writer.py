@@ -118,8 +118,10 @@ def _header(
     import tarfile  # 1 MiB that most nodes never need
 
     member = tarfile.TarInfo(path)
-    member.type, member.pax_headers = kind, {"comment": json.dumps(comment)}
+    member.type = kind
+    member.pax_headers = {"comment": json.dumps(comment)}
     if status is not None:
-        member.mode, member.mtime = status.st_mode & 0o777, int(status.st_mtime)
+        member.mode = status.st_mode & 0o777
+        member.mtime = int(status.st_mtime)
         member.size = status.st_size if kind == FILE else 0
     return member.tobuf(tarfile.PAX_FORMAT, "utf-8")

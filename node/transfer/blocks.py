@@ -39,7 +39,7 @@ class Block(NamedTuple):
     data: bytes
 
     def encoded(self) -> bytes:
-        """Return it as it travels."""
+        """Return the block as it is sent: its header, then its data."""
         return HEAD.pack(self.kind, self.size, len(self.data)) + self.data
 
     def expanded(self, base: BinaryIO | None = None) -> bytes:

@@ -34,7 +34,10 @@ DISCARD_MAX = 5000  # digests in one request, which must fit a frame
 
 
 class Sweeper:
-    """A comrade's part. `ghosts` returns the node ids of its own ghosts."""
+    """Frees the space of cleaned tasks, on behalf of one comrade.
+
+    `ghosts` returns the node ids of that comrade's own ghosts.
+    """
 
     def __init__(
         self,

@@ -109,7 +109,10 @@ class Differ:
                 return count
 
     def _agreeing_before(self, data: bytes, start: int, at: int, offset: int) -> int:
-        """The same in the other direction, as far back as `start`."""
+        """Return how many bytes before `at` equal those before `offset` in the base.
+
+        It looks no further back than `start`.
+        """
         most = min(at - start, offset)
         theirs = self._read(offset - most, most)
         return _common_start(data[at - most : at][::-1], theirs[::-1])

@@ -64,13 +64,15 @@ class Download:
 
     def start_again(self) -> None:
         """After a failure with a base: prepare to receive all of it."""
-        self.base, self.packed = "", PackedCopy()
+        self.base = ""
+        self.packed = PackedCopy()
         self._part = None
         self._has_ended = False
 
     def finish(self, error: str) -> None:
         """Tell those who wait for it how it ended."""
-        self.stream, self.ended = None, time.time()
+        self.stream = None
+        self.ended = time.time()
         self.packed = PackedCopy()  # It is remembered for display only.
         self.outcome.resolve(error)
 

@@ -54,9 +54,9 @@ class PackedCopy:
         except OSError:
             self._has_room = False
             return
-        place = self._length, len(block.data)
-        self.kept.append(KeptBlock(start, block.kind, block.size, *place))
-        self._length += len(block.data)
+        length = len(block.data)
+        self.kept.append(KeptBlock(start, block.kind, block.size, self._length, length))
+        self._length += length
 
     def blocks(
         self, content: BinaryIO, sizes: Iterator[int], has_base: bool

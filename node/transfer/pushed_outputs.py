@@ -47,7 +47,7 @@ def outputs_in(fields: Fields) -> list[bytes]:
 
 
 class FreshOutputs:
-    """The latest outputs of a comrade's runs, and of its ghosts'."""
+    """The latest small outputs of the runs on a comrade and on its ghosts."""
 
     def __init__(self, loop: Loop) -> None:
         self._loop = loop

@@ -22,7 +22,10 @@ def machine(stored):
         return digest_of(data)
 
     node = Machine.__new__(Machine)
-    node._fresh, node._links = FreshOutputs(Loop(lambda: None, pytest.fail)), {"b": 1}
+    node._fresh_outputs, node._links = (
+        FreshOutputs(Loop(lambda: None, pytest.fail)),
+        {"b": 1},
+    )
     node.core = SimpleNamespace(replicas=SimpleNamespace(comrades=["b"]))
     node.store = SimpleNamespace(keep_output=keep_output)
     return node
