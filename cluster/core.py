@@ -369,7 +369,7 @@ class Core(Node):
     def _need_of(self, peer: str, record: Record) -> SendUrgency:
         """Return when a peer needs a change.
 
-        The leader and the task's workers need it at once. The *recorder* is the one
+        The leader and the task's workers need it at once. The *first peer* is the one
         peer that has to know of a run before it starts here (D2), and that keeps a
         second copy of its end. A clairvoyant counts as the worker of its ghosts' runs.
         """
@@ -383,7 +383,7 @@ class Core(Node):
         }
         if links[peer].writer in workers:
             return SendUrgency.NOW
-        if self.me.writer in workers and peer == self._recorder():
+        if self.me.writer in workers and peer == self._first_peer():
             is_granted = any(run.phase is Phase.GRANTED for run in record.runs.values())
             is_urgent = is_granted or not self.executor.is_routine(record)
             return SendUrgency.NOW if is_urgent else SendUrgency.SOON
@@ -391,7 +391,7 @@ class Core(Node):
             SendUrgency.LATER if self._is_bystander(peer, record) else SendUrgency.SOON
         )
 
-    def _recorder(self) -> str:
+    def _first_peer(self) -> str:
         keepers = self.replicas.keepers()
         return min([box.peer for box in keepers] or self.members.links)
 

@@ -1,7 +1,7 @@
 """The frames that cores exchange: their fields, and a parser for each. Pure (D6).
 
 A frame is parsed once, by the handler that receives it. A parser raises ValueError, and
-that ends the link (D9). internals.md lists who sends what to whom; node/wire.py
+that ends the link (D9). links.md lists who sends what to whom; node/wire.py
 encodes and authenticates frames.
 """
 

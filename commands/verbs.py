@@ -1,7 +1,7 @@
 """The one table of verbs: where each is, where help lists it, and who answers it.
 
 A verb is a coroutine function of the same name, and its docstring is its help
-(port/usage.py). docs/developers/contributing.md shows how to add one.
+(port/usage.py). docs/developers/changes.md shows how to add one.
 """
 
 from __future__ import annotations

@@ -49,7 +49,7 @@ FRAME_BYTES_MAX = 1 << 20  # fits a record with the longest command, escaped
 Fields = Dict[str, Any]  # decoded JSON, which the receiver validates
 Frame = Tuple[str, Fields]  # a kind and its fields
 
-# The kinds of frames, by number; internals.md describes them. A change after a
+# The kinds of frames, by number; links.md describes them. A change after a
 # release needs a new PROTOCOL.
 KINDS = (
     "HEARTBEAT MEMBER RECORDS GOT PURGED TREE LEAF MARK MARKED OFFER NEWS BYE"

@@ -19,7 +19,7 @@ SMALL_BYTES = 65536  # a content up to this size is copied to every comrade at o
 
 
 class State(Enum):
-    """What users see of a task; docs/developers/internals.md draws the transitions.
+    """What users see of a task; docs/developers/queue.md draws the transitions.
 
     `value` is the word in every listing.
     """

@@ -7,7 +7,7 @@ pass them on (gossip). A ghost's facts are written by its clairvoyant. The *comp
 is every comrade that can be reached from here over the links named in those facts, even
 if its own facts have not arrived.
 
-A *ballot* names a leader. internals.md explains how ballots keep a task from being
+A *ballot* names a leader. queue.md explains how ballots keep a task from being
 granted twice (D2): `_vote` follows a leader or becomes one, `may_grant` requires every
 comrade's promise, and facts take the same routes as records (`hears`). None of this
 depends on a timeout or a clock (D4).

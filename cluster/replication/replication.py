@@ -191,7 +191,7 @@ class Replication:
             box.rest[COMPARE] = None
 
     def on_second_grant(self, key: str) -> None:
-        """Wait for a recorder again, because a running task has got another run."""
+        """Wait for a peer again, because a running task has got another run."""
         self.living[key] = self._owner.now
 
     def is_shared(self, key: str, is_routine: bool = False) -> bool:

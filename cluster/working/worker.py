@@ -251,7 +251,7 @@ class RunKeeper:
             why = NO_FILE
         if why:
             self._advance(record.key, run_key, Phase.RETURNED, why=why)
-        elif lacked or (leader == self.writer and self._awaits_recorder(record)):
+        elif lacked or (leader == self.writer and self._awaits_peer(record)):
             self.changed.add(record.key)
         elif not is_follower and self._displaces(record, copies):
             self.changed.add(record.key)
@@ -286,7 +286,7 @@ class RunKeeper:
             self.kill(copies[-1], rival_runs.DISPLACED, 0.0)
         return True
 
-    def _awaits_recorder(self, record: Record) -> bool:
+    def _awaits_peer(self, record: Record) -> bool:
         """Return whether a grant has yet to reach another comrade (D2)."""
         return not self._is_shared(record.key, self.is_routine(record))
 

@@ -17,5 +17,5 @@ packs/    programs are sent ahead, as the pages that they touch
 The modules at the top are the data that these exchange. node/kernel/ does the mounting,
 and node/runs/view_way.py uses all of it for a run.
 
-docs/developers/internals.md explains how they work together.
+docs/developers/views-and-programs.md explains how they work together.
 """

@@ -2,7 +2,7 @@
 
 The shell's parser, leoronic_add_task and its task files, the pool's keywords, help and
 Tab completion all follow from TASK_OPTIONS. The table is in this package because a pool
-needs it without a node's folders. contributing.md shows how to add a row.
+needs it without a node's folders. changes.md shows how to add a row.
 """
 
 from __future__ import annotations

@@ -150,7 +150,7 @@ class Wire:
     """A TCP connection: frames arrive in order, or not at all.
 
     Packet loss costs time, and a cut direction stalls. The product never hands a core a
-    frame twice or on another link (D14), but internals.md says that a core could
+    frame twice or on another link (D14), but links.md says that a core could
     tolerate it. To test that, `World.echo` duplicates frames, and `World.late` delivers
     frames that a reset has lost on the next wire between the same two processes. Late
     frames lose their number, which belongs to their link.

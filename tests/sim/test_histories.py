@@ -2,7 +2,7 @@
 
     world = cluster(3); world.partition("a"); ...; world.heal()
 
-The times are those that internals.md promises. The judge records where each run
+The times are those that queue.md promises. The judge records where each run
 started, and in a `healthy` cluster it also fails any task that starts twice (D2).
 """
 

@@ -12,7 +12,7 @@ SLOW = dict(b=50, c=50, d=50)  # They get no task, and the laptop leads.
 
 
 @pytest.mark.parametrize("may_repeat", [True, False])
-def test_only_the_first_task_waits_for_a_witness_if_tasks_may_repeat(may_repeat):
+def test_only_the_first_task_waits_for_a_peer_if_tasks_may_repeat(may_repeat):
     world = Home(**SLOW)
     world.delay = 0.05
     alone_s = Home().map(40, "0.1 0", may_repeat=may_repeat)
@@ -33,9 +33,9 @@ def test_a_bystander_gets_the_changes_of_a_job_together_and_the_last_ones_soon()
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_the_ends_that_only_the_witness_has_heard_reach_the_next_leader(seed):
+def test_the_ends_that_only_the_first_peer_has_heard_reach_the_next_leader(seed):
     """The judge fails if a task starts again whose end any comrade knew."""
-    world = Home(seed, b=50, c=50, d=20)  # b is the witness, and d leads next.
+    world = Home(seed, b=50, c=50, d=20)  # b is the first peer, and d leads next.
     world.judge.is_healthy = True
     submit(world, world.tasks(30, "0.1 0"))
     world.run(1.2 + seed * 0.13)
