@@ -1,6 +1,7 @@
 """The core of a comrade: its parts, and the order in which they act.
 
-Pure (D6); base.py explains how a role drives it.
+Pure (D6); base.py explains how a role drives it. The files below are in the subfolders
+of cluster/, apart from taskqueue.py.
 
     queue           all tasks, and how copies of them merge        taskqueue.py
     members         who is present, who leads, who is gone         membership.py
@@ -14,7 +15,7 @@ Pure (D6); base.py explains how a role drives it.
     local_contents  the contents in this node's store              local_contents.py
     inventory       which node has which large content             inventory.py
     placement       where large contents are copied                placement.py
-    safety          when a request is acknowledged                 acknowledging.py
+    acknowledger    when a request is acknowledged                 acknowledging.py
     deliveries      which results are brought home                 due_results.py
     readers         which outputs commands have yet to print       awaited_outputs.py
     ghosts          the ghosts that work through this comrade      clairvoyance.py
@@ -83,11 +84,13 @@ class Core(Node):
         self.inputs = self.scheduler.inputs
         self.inputs.unneeded_listeners.append(self._on_unneeded)
         self.scheduler.traces.on_demand = self._on_trace_demand
-        self.safety = Acknowledger(
+        self.acknowledger = Acknowledger(
             queue, self.replicas, self.members, self.inputs, inventory, self
         )
-        self.safety.lacks_room = lambda task: self.scheduler.room.lacks(task, self.now)
-        self.local_contents.sent_listeners.append(self.safety.on_sent)
+        self.acknowledger.lacks_room = lambda task: self.scheduler.room.lacks(
+            task, self.now
+        )
+        self.local_contents.sent_listeners.append(self.acknowledger.on_sent)
         self.deliveries = DueResults(queue, self.chains, self._local_node, self)
         self.readers = Readers(queue)
         self.unbounded = UnboundedContents()
@@ -200,7 +203,7 @@ class Core(Node):
         self.members.gossip(self.replicas.may_gossip)
         self.reports.flush()
         self._clairvoyance.send_news()
-        self.safety.flush()
+        self.acknowledger.flush()
         self.deliveries.flush()
         if self.scheduler.ready:  # A refusal or a task's patience may expire.
             self.turn_by(self.now + LOOK_S)
@@ -267,7 +270,7 @@ class Core(Node):
             self.executor.check(self.scheduler.wanted)
         self.lookups.want(self.scheduler.requirements, bool(self.scheduler.ready))
         members = self.members
-        self.executor.offer["securing"] = self.safety.is_waiting
+        self.executor.offer["securing"] = self.acknowledger.is_waiting
         members.tell(**self.executor.offer)
         if self._version == members.version:
             return
@@ -434,7 +437,7 @@ class Core(Node):
                 self.emit(Acked(callback, [], str(error), is_id_taken=is_id_taken))
             else:
                 tracker = adding if wait_for_files else None
-                self.safety.secure_added(callback, keys, are_all_new, tracker)
+                self.acknowledger.secure_added(callback, keys, are_all_new, tracker)
 
         self.adder.add(tasks, wall, account, on_added)
         return adding
@@ -448,7 +451,7 @@ class Core(Node):
         keys = [key for key in keys if key in self.queue.records]
         for key in keys:
             self.queue.change(key, "deleted", True)
-        self.safety.secure_changed(callback or (lambda acked: None), keys)
+        self.acknowledger.secure_changed(callback or (lambda acked: None), keys)
 
     def cancel_in_ranges(self, keys: Iterable[str]) -> list[str]:
         """Cancel those of the given tasks that are in ranges, and return their keys.
@@ -481,9 +484,9 @@ class Core(Node):
         """Return whether a task would survive the loss of this machine."""
         trace = self.scheduler.traces.of(record) if record.state in UNFINISHED else None
         if trace is not None and trace.size > SMALL_BYTES:
-            if not self.safety.has_other_copy(trace.digest):
+            if not self.acknowledger.has_other_copy(trace.digest):
                 return False
-        return self.safety.is_safe(record)
+        return self.acknowledger.is_safe(record)
 
     def safe_count(self, records: Iterable[Record]) -> int:
         """Return how many of these tasks would survive the loss of this machine."""

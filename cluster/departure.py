@@ -291,7 +291,7 @@ class Departure:
         ids = (self._staying[writer].node_id for writer in self._keepers)
         boxes = filter(None, map(core.replicas.boxes.get, ids))
         has_record = any(box.was_equal and not box.lacks(record.key) for box in boxes)
-        return has_record and core.safety.is_safe(record, self._in_memory)
+        return has_record and core.acknowledger.is_safe(record, self._in_memory)
 
     def _could_run(self, record: Record, types: set[str]) -> _Decision:
         scheduler = self._core.scheduler

@@ -1,4 +1,7 @@
-"""A task's record, its runs, and the state that follows from them. Pure (D6)."""
+"""A task's record, its runs, and the state that follows from them.
+
+Pure (D6). docs/developers/queue.md lists the numbered rules that comments cite.
+"""
 
 from __future__ import annotations
 
@@ -468,7 +471,7 @@ class Record:
         )
         return max(kept, key=run_order, default=None)
 
-    def left(self) -> Content:
+    def result_manifest(self) -> Content:
         """Return the manifest of its results; NO_CONTENT if there are none."""
         run = self.runs.get(self.telling_run() or "")
         if run is None or run.phase is Phase.UNDONE:
@@ -483,7 +486,7 @@ class Record:
         """
         if self.brought or self.state not in (State.DONE, State.FAILED):
             return False
-        return bool(self.left().digest)
+        return bool(self.result_manifest().digest)
 
     @property
     def delivery_error(self) -> str:

@@ -19,6 +19,7 @@ from node.running.interfaces import GrantedRun, LackRecorder, RunWay
 from node.runs.shared_way import SharedWay
 from node.view.worker.view_servers import ViewServers
 from node.workspace.run_files import RunFiles
+from records import submitter
 from records.record import Content, Record, State
 from records.submitter import DIRECTORY_NAME
 from records.ways import Way, way_of
@@ -210,6 +211,8 @@ class NodeFiles:
     def drop_caches(self) -> None:
         """Forget what is known about jobs, since no task is running."""
         remembered.forget_all()
+        for function in (submitter.lookups_for, submitter.demands_of):
+            function.cache_clear()  # Each call has left a Submitter of its own there.
         if self._views is not None:
             self._views.forget_jobs()
             if self._has_queue:  # A ghost's own jobs may be running elsewhere.

@@ -237,7 +237,7 @@ def _successful_run(record: Record) -> str:
 
 def _result_of(record: Record) -> InheritedResult | None:
     run_key = _successful_run(record)
-    left = record.left()
+    left = record.result_manifest()
     if not run_key or not left.digest:
         return None
     run = record.runs[run_key]

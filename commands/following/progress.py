@@ -248,4 +248,4 @@ def own_writer(call: Call) -> str:
 
 def _result_bytes(record: Record) -> int:
     large = reasons.detail(record).get("large", ())
-    return record.left().size + sum(file.size for file in large)
+    return record.result_manifest().size + sum(file.size for file in large)

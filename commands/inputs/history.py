@@ -40,7 +40,7 @@ class History:
 
     async def results(self, record: Record) -> Versions | None:
         """Return what a task produced, or None if that is no longer stored."""
-        size, digest = record.left()
+        size, digest = record.result_manifest()
         if not digest:
             return {}
         worker = record.runs[record.telling_run() or ""].worker

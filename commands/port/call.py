@@ -1,7 +1,7 @@
 """One call of a verb: its arguments, its output, and what it can wait for.
 
 A verb is a coroutine function that takes a Call and returns an exit code (None means
-0), or raises a CommandError. verbs.py shows how to add one.
+0), or raises a CommandError. docs/developers/changes.md shows how to add one.
 
 Verbs run on the node's event loop, so they must never block it. Work on a disk goes
 through `in_thread`, and a long loop awaits `checkpoint`. If the client goes away, the

@@ -32,7 +32,7 @@ async def get(call: Call) -> int:
         call.progress(f"fetching the files of task {number} of {len(chosen)}")
         record = await _settled(call, record, directory)
         await call.checkpoint()
-        if record.left()[1]:
+        if record.result_manifest()[1]:
             fetched += 1
             failed += not await _fetch(call, record, directory)
     if not fetched:

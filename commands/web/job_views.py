@@ -108,7 +108,7 @@ async def images(call: Call, name: str, most: str = "6") -> object:
     tries = lookup.newest_tries(call, keys)
     found = []
     for record in [record for record in tries if record.state is State.DONE][:count]:
-        size, digest = record.left()
+        size, digest = record.result_manifest()
         if not digest or size > IMAGE_BYTES_MAX:
             continue
         worker = record.runs[record.telling_run() or ""].worker

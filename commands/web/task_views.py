@@ -132,7 +132,7 @@ async def task(call: Call, word: str) -> object:
         "adder": record.adder,
         "told": reasons.explain(call.core, record),
         "runs": [attempt._asdict() for attempt in attempts(record)],
-        "left": record.left()[0],
+        "left": record.result_manifest()[0],
         "brought": record.brought or record.delivery_error,
     }
 
@@ -157,7 +157,7 @@ async def results_version(call: Call, word: str) -> object:
     """Return what changes whenever the results of a task or job do."""
     version = sha256()
     for record in await lookup.select(call, word):
-        version.update(record.left().digest.encode() + b",")
+        version.update(record.result_manifest().digest.encode() + b",")
         await call.checkpoint()
     return version.hexdigest()
 

@@ -79,7 +79,9 @@ class DeliveryRequest(NamedTuple):
     """A request to place one result in a directory."""
 
     directory: str
-    overwrite: bool  # false for leoronic_get, which also creates the directory
+    # True for a task's home. False for leoronic_get, which replaces no file, creates
+    # the directory, and makes only one attempt.
+    overwrite: bool
     manifest: tuple[int, str]  # size and digest
     large: Sequence[tuple[int, str]]
     job_index: str  # the digest of the index that has the job's scope, if any

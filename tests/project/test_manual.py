@@ -199,9 +199,13 @@ def test_each_term_of_the_source_is_used_in_the_file_that_defines_it():
     page = "docs/developers/terms.md"
     rows = re.findall(r"(?m)^\| (.*?) \| .* \| `(.*)` \|$", PAGES[page])
     assert ["term", *dict(rows)] == first_cells(page)
-    for term, name in rows:
-        pattern = r"(?i)\b" + term.replace(" ", r"[\s_]?")  # also as in a class's name
-        assert re.search(pattern, (CHECKOUT / name).read_text("utf-8")), (term, name)
+
+    def is_used(term, name):
+        words = term.replace(" ", r"[\s_]?")  # also as in a class's name
+        text = (CHECKOUT / name).read_text("utf-8")
+        return re.search(r"(?i)(?<![a-z])" + words, text)
+
+    assert not [row for row in rows if not is_used(*row)]
 
 
 def test_nothing_cites_a_document_that_readers_do_not_have():

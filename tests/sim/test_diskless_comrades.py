@@ -40,7 +40,9 @@ def test_a_task_is_safe_only_once_a_second_disk_has_it(files):
     world.run(30)
     core = world.node("a")
     record = core.queue.records[key]
-    assert core.safety.is_safe(record, in_memory=True) and not core.is_safe(record)
+    assert core.acknowledger.is_safe(record, in_memory=True) and not core.is_safe(
+        record
+    )
     world.start("c")
     assert world.until(lambda: core.is_safe(record), 30)
 
