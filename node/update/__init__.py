@@ -26,6 +26,7 @@ PREVIOUS = "previous"  # the files that the last update replaced
 OUTCOME = "outcome"  # the ticket, a newline, and the problem if there was one
 BY_RELEASE_1_2 = "by-1.2"  # marks an update that this release has tried to install
 FORMER_MANUAL = "former-manual"  # no file; `leftovers` names it if those pages remain
+FORMER_LAYOUT = "former-layout"  # likewise, if any of FORMER_SCRIPTS remains
 
 # The pages that 1.2 or 1.3 had directly in docs/. Their installers leave them there.
 FORMER_PAGES = [
@@ -33,6 +34,12 @@ FORMER_PAGES = [
     for name in "borrowing commands contributing failures files install limits "
     "machines python running security sending sharing snakemake state tasks "
     "troubleshooting views web internals".split()
+]
+# Where 1.2, and 1.3 and 1.4, had these. Their installers remove only Python files.
+FORMER_SCRIPTS = [
+    f"{folder}/{name}"
+    for folder in ("commands", "commands/programs")
+    for name in ("autostart.bash", "demo", "temporary.bash")
 ]
 
 INSTALLER = "leoronic_installer"  # a trial node's variable: the pid that started it
@@ -55,8 +62,11 @@ def leftovers(home: str) -> list[str]:
         return []
     temporary = STAGED, TRIAL_STATE, BY_RELEASE_1_2
     found = [name for name in names if name in temporary or ARCHIVE in name]
-    if PREVIOUS in names and os.path.exists(f"{program.FOLDER}/{FORMER_PAGES[-1]}"):
-        found.append(FORMER_MANUAL)
+    if PREVIOUS in names:
+        if os.path.exists(f"{program.FOLDER}/{FORMER_PAGES[-1]}"):
+            found.append(FORMER_MANUAL)
+        if any(os.path.isfile(f"{program.FOLDER}/{name}") for name in FORMER_SCRIPTS):
+            found.append(FORMER_LAYOUT)
     return found
 
 

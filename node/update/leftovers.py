@@ -1,4 +1,4 @@
-"""Clean up after an update that was killed, or that version 1.2 or 1.3 has installed.
+"""Clean up after an update that was killed, or that an earlier release has installed.
 
     leftovers HOME NAME...
 
@@ -17,16 +17,15 @@ from node.disk import discard
 from node.update import (
     BY_RELEASE_1_2,
     FOLDER,
+    FORMER_LAYOUT,
     FORMER_MANUAL,
     FORMER_PAGES,
+    FORMER_SCRIPTS,
     PREVIOUS,
     switching,
 )
 from node.update.replacing import journal_of
 from node.update.sources import Sources
-
-# The installer of version 1.2 removes only obsolete Python files.
-SCRIPTS_OF_1_2 = "commands/autostart.bash", "commands/demo", "commands/temporary.bash"
 
 
 def main(arguments: Sequence[str]) -> None:
@@ -35,19 +34,25 @@ def main(arguments: Sequence[str]) -> None:
     previous = f"{home}/{FOLDER}/{PREVIOUS}"
     if BY_RELEASE_1_2 in names:
         _restore_users_modules(previous)
-        for name in SCRIPTS_OF_1_2:
-            discard(f"{program.FOLDER}/{name}")
-    if FORMER_MANUAL in names:  # They are kept, since the user may have edited one.
-        os.makedirs(f"{previous}/docs", exist_ok=True)
-        for name in FORMER_PAGES:
-            with suppress(OSError):
-                shutil.move(f"{program.FOLDER}/{name}", f"{previous}/{name}")
+    if FORMER_MANUAL in names:
+        _move_out(FORMER_PAGES, previous)
+    if FORMER_LAYOUT in names:
+        _move_out(FORMER_SCRIPTS, previous)
     switching.drop(journal_of(program.FOLDER, previous))
     for path in (f"{home}/{FOLDER}/{name}" for name in names):
         if os.path.isdir(path):
             shutil.rmtree(path)
         else:
             discard(path)
+
+
+def _move_out(paths: Sequence[str], previous: str) -> None:
+    """Move former files of the program aside, since the user may have edited one."""
+    for path in paths:
+        if os.path.isfile(f"{program.FOLDER}/{path}"):
+            with suppress(OSError):
+                os.makedirs(os.path.dirname(f"{previous}/{path}"), exist_ok=True)
+                shutil.move(f"{program.FOLDER}/{path}", f"{previous}/{path}")
 
 
 def _restore_users_modules(previous: str) -> None:

@@ -49,9 +49,9 @@ class FileWatch:
         if not self._here.origin.is_observed:
             return "a call ran a set-id program or a debugger"
         try:
-            from . import path_monitor
+            from . import monitor
 
-            path_monitor.start(LookLog(self._here, plan, self._log).on_act, self._log)
+            monitor.start(LookLog(self._here, plan, self._log).on_act, self._log)
         except (AttributeError, ImportError, OSError) as problem:
             return str(problem)
         own_reading.hide(self._here.is_irrelevant)

@@ -131,6 +131,8 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_re
             assert set(program.list_files(str(node.program))) == expected | own
             if release in (V1_2, V1_3):  # Their manuals had another layout.
                 assert (node.home / "update/previous/docs/files.md").exists()
+            scripts = "commands" if release is V1_2 else "commands/programs"
+            assert (node.home / "update/previous" / scripts / "demo").exists()
 
         (first.directory / "script.py").write_text(POOL_SCRIPT)
         client = {"PYTHONPATH": str(first.program / "python")}

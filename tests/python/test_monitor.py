@@ -8,11 +8,11 @@ from tests.support.helpers import CHECKOUT
 
 START = """
 import os, signal, subprocess, sys, threading, time
-from leoronic.on_node import path_monitor
+from leoronic.on_node import monitor
 
 log = os.open("log", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
 note = lambda _, act, path: os.write(log, os.fsencode(f"{act.name} {path}\\n"))
-path_monitor.start(note, log)
+monitor.start(note, log)
 """
 
 
@@ -76,7 +76,7 @@ except ChildProcessError:
 def test_a_second_monitor_is_refused_and_does_no_harm(tmp_path):
     text = """
 try:
-    path_monitor.start(print, 1)
+    monitor.start(print, 1)
 except OSError as problem:
     print(problem, os.path.exists("log"))
 """
