@@ -58,7 +58,7 @@ class EmptyAnswer(TypedDict):
 class BeginRequest(TypedDict):
     """Asks the server to show a job's files to a run, until a LeaveNotice."""
 
-    do: Literal["begin"]
+    do: Literal["begin"]  # novm
     job: str
     index: str  # the path of the job's stored DirectoryIndex
     changes: Mapping[str, object]  # earlier results by path: a FileRow, or None if gone
@@ -87,7 +87,7 @@ class BeginAnswer(TypedDict):
 class LendRequest(TypedDict):
     """Tells the server where to read the bytes of lent inputs; see lending.py."""
 
-    do: Literal["lend"]
+    do: Literal["lend"]  # novm
     job: str
     # By the input's path: a stored file and an offset, or a digest and AT_CALLER.
     at: Mapping[str, tuple[str, int]]
@@ -99,7 +99,7 @@ class EndRequest(_InParts):
     "in parts" has the paths of the inputs that the runs have read from the caller.
     """
 
-    do: Literal["end"]
+    do: Literal["end"]  # novm
     job: str
     usage: Sequence[object] | None  # after a success, the Usage to report pages for
 
@@ -119,7 +119,7 @@ class EndAnswer(_InTrace):
 class TraceRequest(TypedDict):
     """Asks the server to take one step towards a job's trace; see tracing.py."""
 
-    do: Literal["trace"]
+    do: Literal["trace"]  # novm
     path: str  # where to write the new trace; '' asks only for the gaps
     job: str
     directory: str  # from the BeginAnswer; it differs if the mirrors were replaced
@@ -143,7 +143,7 @@ class TraceStepAnswer(TypedDict):
 class PingRequest(TypedDict):
     """Checks that the server is not frozen. Any message from it proves that."""
 
-    do: Literal["ping"]
+    do: Literal["ping"]  # novm
     id: int  # one that no other request has, since nothing awaits the answer
 
 
@@ -153,14 +153,14 @@ class PingRequest(TypedDict):
 class LeaveNotice(TypedDict):
     """Undoes a BeginRequest, which may have served several runs in a row."""
 
-    do: Literal["leave"]
+    do: Literal["leave"]  # novm
     job: str
 
 
 class UntraceNotice(TypedDict):
     """Abandons the trace that is being made for a job, if there is one."""
 
-    do: Literal["untrace"]
+    do: Literal["untrace"]  # novm
     job: str
     directory: str  # as in TraceRequest
 
@@ -168,7 +168,7 @@ class UntraceNotice(TypedDict):
 class PackNotice(TypedDict):
     """Names a stored pack from which the server may read pages."""
 
-    do: Literal["pack"]
+    do: Literal["pack"]  # novm
     path: str
 
 
@@ -178,13 +178,13 @@ class TableNotice(TypedDict):
     The machine may have that pack's pages in its own files.
     """
 
-    do: Literal["table"]
+    do: Literal["table"]  # novm
 
 
 class ExpectNotice(TypedDict):
     """Names the folders that a job will probably look into, to be listed early."""
 
-    do: Literal["expect"]
+    do: Literal["expect"]  # novm
     folders: Sequence[object]  # absolute paths, as the caller has sent them
     exact: bool  # The job's packs were recorded in a view, and need no refining.
     job: str
@@ -232,7 +232,7 @@ class CallerRequest(TypedDict):
 class CallerAnswer(TypedDict):
     """Holds the fields that the node adds to the caller's answer when passing it on."""
 
-    do: Literal["answer"]
+    do: Literal["answer"]  # novm
     id: int  # CallerRequest.number
 
 
