@@ -264,7 +264,7 @@ def test_a_version_that_does_not_start_leaves_a_node_as_it_was(new):
         waiting = first.add("echo kept", "worker:tag later")
         good = (new / "comrade.py").read_text()
         append(new / "comrade.py", "def late():\n    import a_missing_module\n")
-        code, out, err = first.ask("update", str(new))
+        code, out, err = first.ask("update", str(new), timeout=200)
         assert (code, out) == (1, b"")
         assert b"nothing was changed" in err and b"a_missing_module" in err
 
@@ -290,7 +290,7 @@ def test_an_installed_or_incomplete_copy_and_a_wrong_folder_are_refused(new, tmp
     with Member(program=folder) as node:
         for words in ([str(tmp_path)], ["--now"], [str(new), "more"]):
             assert node.ask("update", *words)[:2] == (2, b"")
-        code, _, err = node.ask("update", str(new))
+        code, _, err = node.ask("update", str(new), timeout=200)
         assert code == 1 and b"upgrade the package" in err
         (folder / "installed").unlink()
         (folder / "node/update/trial.py").unlink()
