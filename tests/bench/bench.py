@@ -44,6 +44,8 @@ from tests.bench import (
 from tests.support.clusters.nodes import Member
 from tests.support.clusters.real_ghosts import GhostCluster
 from tests.support.helpers import CHECKOUT, cpu_of, free_port, processes_of, stat_of
+from tests.support.machines.bare_lan import BARE
+from tests.support.machines.debian_roots import base_system
 from tests.support.versions import releases
 from tests.support.versions.updates import Ghost
 
@@ -241,7 +243,7 @@ def beside_release():
 
 
 def short_tasks():
-    """Short tasks of map and run, beside the latest release. They take turns."""
+    """Short tasks of map and run, beside version 1.2. They take turns."""
     loop = "for ((i = 0; i < 50; i++)); do leoronic_run %s; done </dev/null"
     works = (
         ("map of `echo {}`", "leoronic_map 'echo {}' -- {1..500}", 500),
@@ -486,7 +488,7 @@ def idle():
 
 
 def encryption():
-    """Idle memory, receiving and real work beside the latest release, in turns."""
+    """Idle memory, receiving and real work beside version 1.2, in turns."""
     shared = "head -c 100M /dev/urandom >large"
     receive = "leoronic_add_task 1K 1 1K true 'worker:is %s' large true; leoronic_wait"
     inputs = "for n in {1..24}; do head -c 3M /dev/urandom >f$n; done; rm -f *.gz"
@@ -541,34 +543,56 @@ QUICK = (first_task, one_node, one_node_full, three_nodes, one_at_a_time, many, 
 QUICK += (large_file, beside_parallel, many_values, beside_release, short_tasks)
 QUICK += (encryption, large_input)
 BENCHES = {bench.__name__: bench for bench in (*QUICK, million)}
+# These take many minutes, and print tables of their own.
+ON_BARE_MACHINES = {
+    "views": lambda: views.measure(options.rounds),
+    "laptop": laptop.measure,
+    "laptop_pools": laptop_pools.measure,
+    "library": library.measure,
+    "last_task": last_task.measure,
+    "builds": builds.measure,
+    "classroom": classroom.measure,
+    "pieces": pieces.measure,
+    "real_jobs": real_jobs.measure,
+}
+LONG = {
+    "pools": lambda: pools.measure(options.rounds),
+    "growth": growth.measure,
+    **ON_BARE_MACHINES,
+}
+DOWNLOADS = {
+    "pools": pools.environment,
+    "laptop_pools": laptop_pools.environment,
+    "builds": builds.fetch_sources,
+    "real_jobs": builds.fetch_sources,
+}
+
+
+def download(names):
+    """Put what these benchmarks need from a mirror into the tests' cache."""
+    if set(names) & set(ON_BARE_MACHINES) and shutil.which("debootstrap"):
+        base_system(*BARE, "python3")
+    for name in set(names) & set(DOWNLOADS):
+        DOWNLOADS[name]()
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    long_ones = [
-        "pools",
-        "views",
-        "laptop",
-        "laptop_pools",
-        "growth",
-        "library",
-        "last_task",
-        "builds",
-        "classroom",
-        "pieces",
-        "real_jobs",
-    ]
-    choices = [[], *BENCHES, *work.WORKS, *long_ones]
+    choices = [[], *BENCHES, *work.WORKS, *LONG]
     parser.add_argument("names", nargs="*", choices=choices, default=[])
     parser.add_argument("--rounds", type=int, default=options.rounds)
     parser.add_argument("--long", action="store_true")
     parser.add_argument("--machines", type=int, default=4)
     parser.add_argument("--shrink", type=int, default=1)
     parser.add_argument("--by", default="comrades,ghosts,parallel")
+    parser.add_argument("--download", action="store_true", help="measure nothing")
     parser.parse_args(namespace=options)
     options.tasks *= 5 if options.long else 1
     usual = BENCHES if options.long else [bench.__name__ for bench in QUICK]
-    names = options.names or [*usual, *work.WORKS, *long_ones * options.long]
+    names = options.names or [*usual, *work.WORKS, *(LONG if options.long else ())]
+    if options.download:
+        download(names)
+        return
     print("%d x %s, %s" % (os.cpu_count(), platform.machine(), platform.platform()))
     benches = [BENCHES[name] for name in names if name in BENCHES]
     if benches:
@@ -579,26 +603,10 @@ def main():
     works = [name for name in names if name in work.WORKS]
     if works:
         work.measure(works, options.machines, options.by.split(","), options.shrink)
-    if "pools" in names:
-        print()
-        pools.measure(options.rounds)
-    if "views" in names:
-        print()
-        views.measure(options.rounds)
-    for module in (
-        laptop,
-        laptop_pools,
-        growth,
-        library,
-        last_task,
-        builds,
-        classroom,
-        pieces,
-        real_jobs,
-    ):
-        if module.__name__.rpartition(".")[2] in names:
+    for name in names:
+        if name in LONG:
             print()
-            module.measure()
+            LONG[name]()
 
 
 if __name__ == "__main__":

@@ -18,8 +18,7 @@ from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
 from tests.support.machines import netlab
-from tests.support.machines.bare_lan import BARE, CALLER, HOST, Setup, bare_lan
-from tests.support.machines.debian_roots import base_system
+from tests.support.machines.bare_lan import CALLER, HOST, Setup, bare_lan
 from tests.support.machines.source_packages import source_package
 
 LAPTOP, HELPER = 0.7, 0.35  # of a core
@@ -65,7 +64,6 @@ class Build(NamedTuple):
 
 
 def fetch_sources():
-    base_system(*BARE, "python3")
     for project in PROJECTS.values():
         source_package(project.package)
 

@@ -10,13 +10,12 @@ processor time of all machines together, so the host must be otherwise idle.
 
 import os
 import shutil
-import subprocess
 import sys
-import tempfile
 import time
 from contextlib import contextmanager
 from pathlib import Path
 
+from tests.bench import pools
 from tests.bench.laptop import LAPTOP, OLD
 from tests.support.helpers import copy_program
 from tests.support.machines import netlab
@@ -31,10 +30,9 @@ RUN = (
 )
 
 
-def install_packages(folder):
-    """The laboratory has no route to a package index."""
-    subprocess.run([PYTHON, "-m", "venv", folder], check=True)
-    subprocess.run([f"{folder}/bin/pip", "install", "-q", *PACKAGES], check=True)
+def environment():
+    """Return the folder of a virtual environment with the packages."""
+    return str(Path(pools.environment(PYTHON, PACKAGES)).parents[1])
 
 
 def busy_s():
@@ -87,17 +85,14 @@ def measure_costs(venv, programs):
             )
 
 
-def measure(names=(), venv=None):
+def measure(names=()):
     """Print both tables, or the rows with these names."""
     if netlab.missing():
         print("laptop_pools: " + netlab.missing())
         return
-    with tempfile.TemporaryDirectory() as folder:
-        if venv is None:
-            venv = folder
-            install_packages(venv)
-        measure_times(venv, [n for n in names or TIMED if n.partition(":")[0] in TIMED])
-        measure_costs(venv, [name for name in SMALL if name in (names or SMALL)])
+    venv = environment()
+    measure_times(venv, [n for n in names or TIMED if n.partition(":")[0] in TIMED])
+    measure_costs(venv, [name for name in SMALL if name in (names or SMALL)])
 
 
 if __name__ == "__main__":

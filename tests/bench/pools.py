@@ -59,11 +59,11 @@ LEFT_OUT = {
 }
 
 
-def environment():
-    """Return an interpreter that has the libraries."""
+def environment(python=PYTHON, packages=PACKAGES):
+    """Return an interpreter that has the libraries, from the tests' cache."""
     script = 'source "$0"; environment "$@"'
-    words = [CHECKOUT / "tests" / "environments.bash", PYTHON, "pools"]
-    command = ["bash", "-c", script, *words, *PACKAGES]
+    words = [CHECKOUT / "tests" / "environments.bash", python, "pools"]
+    command = ["bash", "-c", script, *words, *packages]
     return subprocess.check_output(command, text=True).strip()
 
 

@@ -23,7 +23,6 @@ from tests.support.clusters.nodes import await_component
 from tests.support.helpers import until
 from tests.support.machines import netlab
 from tests.support.machines.bare_lan import Setup, bare_lan
-from tests.support.machines.debian_roots import base_system
 
 MB = 1_000_000
 SHORT_TASKS = 200
@@ -51,12 +50,6 @@ WORKS = {
     "pandas": (":", "python3 -c 'import pandas'"),
 }
 COLD_WORKS, LINKS = ("convert", "ffmpeg", "pandas"), ("wired", "wifi")
-
-
-def fetch_system():
-    """Install the worker's Debian in the tests' cache, unless it is there."""
-    if shutil.which("debootstrap"):
-        base_system(*Setup().system, "python3")
 
 
 def called_s(caller, folder, command, timeout=300):
