@@ -16,6 +16,7 @@ from node.update import UpdateError, pulse
 from records.compat import NamedTuple
 
 POLL_S = 0.5
+STATUS_S = 10.0  # A running node answers sooner, even if another one is silent.
 
 
 class NodeOutcome(NamedTuple):
@@ -30,7 +31,8 @@ class NodeOutcome(NamedTuple):
 def roll_out(archive: bytes, return_s: float) -> Iterator[NodeOutcome]:
     """Yield each node's outcome as it arrives. UpdateError: nothing was sent.
 
-    A node gets `return_s` from the last sign that it is trying the version.
+    A node gets `return_s` from the last sign that it is trying the version. A call
+    blocks while this machine's node restarts, and that time does not count.
     """
     config = {row["name"]: row["value"] for row in client.ask_rows("config", "--json")}
     addresses = {row["name"]: row["address"] for row in client.present_nodes()}
@@ -48,7 +50,10 @@ def roll_out(archive: bytes, return_s: float) -> Iterator[NodeOutcome]:
     deadline = time.monotonic() + return_s
     while restarting and time.monotonic() < deadline:
         time.sleep(POLL_S)
-        for row in _statuses():
+        answer_due = time.monotonic() + STATUS_S
+        statuses = _statuses()
+        deadline += max(0.0, time.monotonic() - answer_due)
+        for row in statuses:
             if row["ticket"] in restarting:
                 yield NodeOutcome(restarting.pop(row["ticket"]), row["problem"])
         for ticket, name in restarting.items():
