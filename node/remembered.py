@@ -19,20 +19,29 @@ class Remembered(Generic[Value]):
         _clearers.append(self._clear)
 
     def get(self, key: Hashable, version: object = None) -> Value | None:
-        """Return the value that was put with an equal version, if there is one."""
+        """Return the value that was put with an equal version, if there is one.
+
+        Another version is dropped at once, so that its successor can have its memory.
+        """
         entry = self._entries.get(key)
-        return entry[1] if entry is not None and entry[0] == version else None
+        if entry is not None and entry[0] == version:
+            return entry[1]
+        self._drop(key)
+        return None
 
     def put(self, key: Hashable, version: object, value: Value, size: int) -> Value:
         """Remember a value, and return it. A full memory starts again."""
-        old = self._entries.pop(key, None)
-        self._size -= old[2] if old else 0
+        self._drop(key)
         if size <= self._size_max:
             if self._size + size > self._size_max:
                 self._clear()
             self._entries[key] = version, value, size
             self._size += size
         return value
+
+    def _drop(self, key: Hashable) -> None:
+        old = self._entries.pop(key, None)
+        self._size -= old[2] if old else 0
 
     def _clear(self) -> None:
         self._entries = {}

@@ -421,13 +421,15 @@ class _Walk:
         if has_more(full + "/", room):
             return None
         folder = dict(self._entries(path, only_top))
+        # Unlike `statuses`, this shares its names and numbers with the rows.
+        version = {name: (*row[:5], row.device) for name, row in folder.items()}
         # Links and the logs of databases depend on more than their own status.
-        if statuses == {name: (*row[:5], row.device) for name, row in folder.items()}:
+        if statuses == version:
             if not any(
                 r.target or n.endswith(sqlite_files.COMPANIONS)
                 for n, r in folder.items()
             ):
-                _plain_folders.put(full, statuses, folder, len(folder) + 1)
+                _plain_folders.put(full, version, folder, len(folder) + 1)
         return folder
 
     def _has_mounts(self, path: str) -> bool:
