@@ -182,14 +182,24 @@ class DirectoryIndex(NamedTuple):
 
 def pack_index(index: DirectoryIndex) -> bytes:
     """Return an index as compressed JSON, with a line for each folder."""
-    lines = [
-        _lines.get(path, rows)
-        or _lines.put(path, rows, entries.as_json({path: rows})[1:-1], len(rows) + 1)
-        for path, rows in index.folders.items()
-    ]
+    lines = [_line_of(path, rows) for path, rows in index.folders.items()]
     head = entries.as_json(index[:2])[:-1]
     tail = entries.as_json(index[3:])[1:]
     return zlib.compress(b"%s,{\n%s\n},%s" % (head, b",\n".join(lines), tail), 1)
+
+
+def _line_of(path: str, rows: Folder) -> bytes:
+    line = _lines.get(path, rows)
+    if line is None:
+        size = len(rows) + 1
+        line = _lines.put(path, rows, entries.as_json({path: rows})[1:-1], size)
+        # This node will read its own index, and needs no second copy of the rows.
+        _parsed.put(_key_of(line), line, {path: rows}, size)
+    return line
+
+
+def _key_of(line: bytes) -> bytes:
+    return line.partition(b'":{')[0]
 
 
 def _folders(value: object) -> dict[str, Folder]:
@@ -200,7 +210,7 @@ def _folders(value: object) -> dict[str, Folder]:
 
 
 def _folder_in(line: bytes) -> Mapping[str, Folder]:
-    key = line.partition(b'":{')[0]
+    key = _key_of(line)
     folders = _parsed.get(key, line)
     if folders is None:
         folders = _folders(packed_json.parse(b"{%s}" % line))

@@ -7,7 +7,7 @@ from collections import Counter, OrderedDict
 import pytest
 
 from leoronic.inputs.tree import Tree
-from node.remembered import Remembered
+from node.remembered import Remembered, forget_all
 from node.view import places
 from node.view.caller import added_names, confirming, file_service, indexing
 from node.view.caller.added_names import AddedNames
@@ -102,7 +102,29 @@ def test_an_index_shows_an_edit_and_shares_the_other_folders(calls):
 def test_an_index_keeps_odd_names(calls, name):
     (calls.top / name).mkdir()
     (calls.top / name / name).write_text("333")
-    assert calls.index().row(f"{name}/{name}").size == 3
+    (calls.top / "link").symlink_to(name)
+    index = calls.index()
+    assert index.row(f"{name}/{name}").size == 3
+    data = pack_index(index)
+    forget_all()  # as on another node
+    assert parse_index(data) == index
+
+
+def test_each_node_keeps_one_copy_of_a_listing(calls):
+    made = calls.index().amended({"b/1": None})
+    data = pack_index(made)
+    assert parse_index(data).folders["b"] is made.folders["b"]
+    forget_all()  # as on another node
+    assert parse_index(data).folders["b"] is parse_index(data).folders["b"]
+
+
+def test_a_stale_value_leaves_its_room_to_others():
+    known = Remembered(2)
+    for key in "ab":
+        known.put(key, "old", key, 1)
+    assert known.get("a", "new") is None
+    known.put("c", "old", "c", 1)
+    assert [known.get(key, "old") for key in "abc"] == [None, "b", "c"]
 
 
 def test_only_changed_folders_are_listed_again_and_each_add_keeps_its_names(
