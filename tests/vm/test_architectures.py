@@ -59,17 +59,18 @@ def check_pool(user):
     assert user(POOL.replace("PROGRAM", program)).endswith("1\n2\n")
 
 
+@pytest.fixture(scope="class")
+def machines():
+    with two_emulated(ARM_LAPTOP, ARM) as (laptop, old2):
+        user = User(laptop)
+        said = user("leoronic_join --install bob@old2; leoronic_drain")
+        assert "starts at boot" in said and "; can use your programs" in said
+        yield user, old2
+        user.leave(old2)
+
+
 class TestAmongArmMachines:
     """The tests run in this order, on the same two machines."""
-
-    @pytest.fixture(scope="class")
-    def machines(self):
-        with two_emulated(ARM_LAPTOP, ARM) as (laptop, old2):
-            user = User(laptop)
-            said = user("leoronic_join --install bob@old2; leoronic_drain")
-            assert "starts at boot" in said and "; can use your programs" in said
-            yield user, old2
-            user.leave(old2)
 
     @pytest.fixture
     def user(self, machines):
