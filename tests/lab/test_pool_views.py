@@ -70,13 +70,14 @@ def script_in(caller, name, text):
     return folder
 
 
-class TestWithViews:
-    @pytest.fixture(scope="class")
-    def caller(self):
-        with bare_lan(Setup(), Setup(is_ghost=True), Setup(has_views=False)) as lan:
-            install(lan.first, "scikit-learn", "pandas")
-            yield lan.first
+@pytest.fixture(scope="class")
+def caller():
+    with bare_lan(Setup(), Setup(is_ghost=True), Setup(has_views=False)) as lan:
+        install(lan.first, "scikit-learn", "pandas")
+        yield lan.first
 
+
+class TestWithViews:
     def compare(self, caller, folder, what):
         local = caller.check(f"{RUN} loky", folder)
         for state in "first", "second":
