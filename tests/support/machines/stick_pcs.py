@@ -56,6 +56,7 @@ class StickPc:
         self.name, self._lan = f"pc-00000{number}", lan
         self._folder, self._process = lan.scratch / self.name, None
         self._folder.mkdir()
+        (self._folder / "serial").touch()  # The emulator makes it after its socket.
         self._disk = self._folder / "disk"
         netlab.run("mke2fs", "-q", "-t", "ext4", str(self._disk), "16M")
         self._first_checksum = self._checksum()
