@@ -127,8 +127,8 @@ service_screen() {
 service_clock() {
 	local ms
 	until ms=$(ask clock_lag) && [[ $ms =~ ^(0|-?[1-9][0-9]*)$ ]]; do sleep 2; done
-	ms=$(($(date +%s%3N) + ms))
-	date --set "@${ms%???}.${ms: -3}" &>/dev/null
+	# One process reads and sets the clock. On a busy PC, seconds can pass between two.
+	date --set "$(printf '%+.3f' "${ms}e-3") seconds" &>/dev/null
 }
 
 service_stop() {
