@@ -36,6 +36,7 @@ class NodeReport(LoginNode, total=False):
 
     wall: float  # its wall clock; missing if it did not answer
     ahead: float  # by how many seconds that is ahead of ours
+    ahead_error: float  # at most; half of the time that the answer took
     stuck: str  # why it takes no tasks
     problems: list[tuple[str, str]]  # of its state directory, each with its remedy
     refused: str  # why it has last set aside a record from another node
@@ -152,7 +153,8 @@ async def _ask_for_report(call: Call, node: KnownNode) -> NodeReport:
         answer = await call.role.streams.ask(node["id"], Service.HEALTH, WAIT_S)
     report = cast(NodeReport, {**node, **answer})
     if "wall" in report:
-        report["ahead"] = report["wall"] - (asked_at + time.time()) / 2
+        report["ahead_error"] = (time.time() - asked_at) / 2
+        report["ahead"] = report["wall"] - (asked_at + report["ahead_error"])
     return report
 
 
@@ -224,7 +226,7 @@ def _check_clock(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem]
     answered = sorted((x for x in nodes if "wall" in x), key=lambda x: x["ahead"])
     median = answered[(len(answered) - 1) // 2]  # Most clocks agree with this one.
     offset = node["ahead"] - median["ahead"]
-    if abs(offset) > CLOCK_TOLERANCE_S:
+    if abs(offset) > CLOCK_TOLERANCE_S + node["ahead_error"] + median["ahead_error"]:
         direction = "ahead of" if offset > 0 else "behind"
         where = node["name"] if len(answered) > 2 else "the one that is wrong"
         difference = format_duration(abs(offset))

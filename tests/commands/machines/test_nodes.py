@@ -109,7 +109,7 @@ def test_the_live_view_fits_the_screen_and_is_drawn_each_second(comrade):
 def node(number):
     """Return the health report of a comrade that has links to all three."""
     found = dict(id=f"id{number}", name=f"old{number}", address=f"10.0.0.{number}")
-    found.update(version="1.0", wall=1.0, ahead=0.0, port=7117)
+    found.update(version="1.0", wall=1.0, ahead=0.0, ahead_error=0.0, port=7117)
     found.update(stuck="")
     found.update(hears=["id1", "id2", "id3"], failing=[], strange={})
     return found
@@ -178,6 +178,12 @@ def test_doctor_blames_the_one_wrong_clock_of_three_but_neither_of_two():
     assert found[1:] == [[], []] and "1m30s ahead of old2's" in found[0][0][0]
     ((_, fix),) = findings(clocks[0], clocks[:2])
     assert "on the one that is wrong: sudo date" in fix
+
+
+@pytest.mark.parametrize("ahead, count", [(2.4, 0), (-2.4, 0), (5.0, 1), (-5.0, 1)])
+def test_doctor_does_not_take_a_slow_answer_for_a_wrong_clock(ahead, count):
+    clocks = [node(1), dict(node(2), ahead=ahead, ahead_error=2.4)]
+    assert sum(len(findings(one, clocks)) for one in clocks) == count
 
 
 @pytest.mark.slow
