@@ -1,5 +1,7 @@
 """Sizes beyond 32 bits, where a 32-bit Python is the caller or the worker."""
 
+import tempfile
+
 import pytest
 
 from tests.support.clusters.large_data import MAKE_OVER_4_GIB
@@ -23,7 +25,9 @@ leoronic_map --pipepart in --block 3G 'tr -d "\\0"'"""
     ],
     ids=["directory view", "full view", "plain workspace"],
 )
-def test_files_and_streams_of_over_4_gib_arrive_whole(caller, worker):
+def test_files_and_streams_of_over_4_gib_arrive_whole(caller, worker, monkeypatch):
+    # The copies would fill the RAM disk of a parallel run, and the output would be cut.
+    monkeypatch.setattr(tempfile, "tempdir", "/var/tmp")
     with bare_lan(worker, first=caller, rate="") as lan:
         home = lan.first.folder("w")
         assert lan.first.check(MAKE_OVER_4_GIB + FILES, home, 1400) == "i686\nsame\n"
