@@ -21,7 +21,8 @@ meminfo_kib() { awk -v name="$1:" '$1 == name { print $2 }' /proc/meminfo; }  # 
 has_name() { [[ -e /etc/hostname ]]; }
 
 ask() { # VERB
-	until [[ -e /run/node.pid ]]; do sleep 2; done # Asking sooner only slows the node's start.
+	# Asking sooner only slows the node's start.
+	until [[ -e /run/node.pid ]]; do sleep 2; done
 	# shellcheck disable=SC2016 # the inner bash expands it
 	"${as_user[@]}" bash -c 'source ~/leoronic/leoronic_utilities && leoronic__ask "$0"' "$1" </dev/null 2>/dev/null
 }
