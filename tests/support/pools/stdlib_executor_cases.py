@@ -4,7 +4,9 @@ Tests that inspect a pool's own processes or share semaphores with them are left
 Nodes must have the same Python, because the functions are those of its tests.
 """
 
+import os
 import sys
+import time
 import unittest
 
 from leoronic import Cluster
@@ -30,6 +32,27 @@ LEFT_OUT = (
 ).split()
 if sys.version_info < (3, 9):
     LEFT_OUT.append("submit_keyword")  # submit(fn=...) was removed in 3.9
+# These give their calls a time limit, or expect them to end in a certain order. A busy
+# machine needs longer than that to start a worker, so theirs are started beforehand.
+TIMED = (
+    "test_first_completed",
+    "test_first_exception",
+    "test_first_exception_some_already_complete",
+    "test_map_timeout",
+)
+TIMED_CALLS = 3  # the most that one of them submits
+
+
+def worker_pid(pause_s):
+    time.sleep(pause_s)
+    return os.getpid()
+
+
+def start_workers(pool):
+    """Return once each of the timed calls would find a worker."""
+    pids = set()
+    while len(pids) < TIMED_CALLS:
+        pids = set(pool.map(worker_pid, [0.5] * TIMED_CALLS))
 
 
 class Mixin:
@@ -39,6 +62,8 @@ class Mixin:
     def setUp(self):
         super().setUp()
         self.executor = Cluster()
+        if self._testMethodName in TIMED:
+            start_workers(self.executor)
 
     def tearDown(self):
         self.executor.shutdown()
