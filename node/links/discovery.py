@@ -293,6 +293,11 @@ class Links:
         old = self.links.get(link.node)
         if old is not None and old is not link:
             is_race_won = old.is_dialled and self._me.node < link.node
+            if is_race_won:
+                # The peer must change to our link before it hears that its own has
+                # ended, or it reports this node as lost.
+                old.send("HEARTBEAT", {"root": ""})
+                old.flush()
             if is_race_won or old.writer != link.writer:
                 link.bye()
                 return

@@ -151,6 +151,19 @@ def test_a_mutual_dial_leaves_one_link_on_which_both_ends_agree(lan):
         b.die()
 
 
+def test_a_mutual_dial_with_a_slow_node_leaves_no_turn_without_a_link(lan):
+    """Such a turn would tell the user that the node is lost."""
+    slow, fast = lan.peer(1, "a"), lan.peer(2, "b")
+    slow.links.dial(fast.address)
+    fast.links.dial(slow.address)
+    # Its core takes long to send the first frame.
+    slow.core.on_link = lambda *link: slow.core.append(("on_link", link))
+    lan.until(lambda: fast.core.of("on_lost"))  # Its own dial gives way.
+    assert are_joined(slow, fast)
+    lan.advance(3.0)
+    assert_one_link(slow, fast)
+
+
 def test_a_node_known_under_two_addresses_has_one_link(lan):
     a, b = lan.peer(1, "a", peers=(2, 3)), lan.peer(2, "b")
     first, second = b.links._listener, bound(SOCK_STREAM, "127.0.0.3", lan.port)
