@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 import time
 from typing import Generic, Mapping, TypeVar
 
@@ -43,6 +44,7 @@ from node.view import abilities
 from records.ended import Ended
 from roles.gauges import Gauges, measure_processor
 from roles.idle_memory import IdleMemory
+from roles.import_steps import ImportSteps
 from roles.kept_copies import KeptCopies
 from roles.machine_sharing import MachineSharing
 from roles.node_files import NodeFiles
@@ -112,6 +114,7 @@ class Machine(Generic[CoreT]):
         self._links = links
         loop.on_wake = lambda: core.wake(clock())
         loop.on_busy = self._on_busy
+        sys.meta_path.insert(0, ImportSteps(loop, core))
         self.streams = Streams(core.me.node_id, loop, links, self)
         self.files = Transfers(loop, self.streams, self.store, self, core)
         self.task_files = NodeFiles(self, core.me.node_id, core.executor.offer)

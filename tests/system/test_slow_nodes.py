@@ -30,6 +30,17 @@ def _begin_with_signal(self):
     _begin(self)
 Machine.begin = _begin_with_signal
 """
+# A first task imports about 70 modules in one step.
+SLOW_IMPORTS = """
+class _SlowDisk:
+    def find_spec(*_):
+        time.sleep(0.06)
+_begin = Machine.begin
+def _begin_with_slow_disk(self):
+    _begin(self)
+    sys.meta_path.insert(0, _SlowDisk())
+Machine.begin = _begin_with_slow_disk
+"""
 
 
 @pytest.fixture(scope="module")
@@ -63,3 +74,18 @@ def test_a_busy_comrade_keeps_its_links(program_of_users):
         assert busy.run("echo hi", "worker:tag ghost1") == b"hi\n"
         logs = busy.told() + other.told() + cluster.ghosts[0].printed()
         assert not re.search("is lost|overloaded|does not answer", logs), logs
+
+
+def test_a_node_that_imports_slowly_keeps_its_links_at_its_first_task(tmp_path):
+    program, folder = copy_program(tmp_path / "program"), tmp_path / "work"
+    with (program / "roles/machine.py").open("a") as file:
+        file.write(SLOW_IMPORTS)
+    folder.mkdir()
+    cluster = GhostCluster(2, 0)
+    caller, slow = cluster.nodes
+    slow.program = program
+    with cluster:
+        line = f"leoronic_run --on {slow.address} 'echo hi >out' && cat out"
+        assert caller.sh(line, cwd=folder)[:2] == (0, b"hi\n")
+        logs = caller.told() + slow.told()
+        assert not re.search("is lost|overloaded", logs), logs
