@@ -65,7 +65,7 @@ LAYERS = {
         boot borrow""",
     "roles": """result_locations job_answers interims idle_memory kept_copies
         deliveries node_files output_readers gauges machine_sharing shared_inputs
-        starting updating node_requests
+        starting import_steps updating node_requests
         job_watch notices notice_services
         machine
         pilot""",
