@@ -10,6 +10,7 @@ import hmac
 import json
 import os
 import zlib
+from itertools import islice
 from typing import Iterator, Mapping, Sequence
 
 from leoronic.inputs.privacy import Consent
@@ -29,6 +30,7 @@ WATCHED_MAX = 20  # paths that a node looks at after each run; a sample tells th
 
 
 ROWS_MAX = 10_000  # whose text is remembered, since the next call has mostly the same
+ROWS_AT_ONCE = 200  # Encoding so many takes about 0.1 MiB.
 
 _lines: Remembered[bytes] = Remembered(ROWS_MAX)
 _parsed: Remembered[Mapping[str, Folder]] = Remembered(ROWS_MAX)
@@ -192,10 +194,20 @@ def _line_of(path: str, rows: Folder) -> bytes:
     line = _lines.get(path, rows)
     if line is None:
         size = len(rows) + 1
-        line = _lines.put(path, rows, entries.as_json({path: rows})[1:-1], size)
+        line = _lines.put(path, rows, _encode_folder(path, rows), size)
         # This node will read its own index, and needs no second copy of the rows.
         _parsed.put(_key_of(line), line, {path: rows}, size)
     return line
+
+
+def _encode_folder(path: str, rows: Folder) -> bytes:
+    """Encode a few rows at a time, since json holds a string for each number."""
+    remaining = iter(rows.items())
+    parts = [
+        entries.as_json(dict(islice(remaining, ROWS_AT_ONCE)))[1:-1]
+        for _ in range(0, len(rows), ROWS_AT_ONCE)
+    ]
+    return b"%s:{%s}" % (entries.as_json(path), b",".join(parts))
 
 
 def _key_of(line: bytes) -> bytes:

@@ -13,6 +13,7 @@ import threading
 from collections import deque
 from contextlib import suppress
 from functools import lru_cache
+from hashlib import blake2b
 from itertools import islice
 from operator import attrgetter
 from typing import Collection, Container, Iterable, Iterator, Mapping
@@ -165,7 +166,7 @@ def list_folder(
                 del folder[name]
             elif is_needed or row.changed_ns > since_ns:
                 folder[name] = row
-    return dict(sorted(folder.items())) if is_small else folder
+    return {name: folder[name] for name in sorted(folder)} if is_small else folder
 
 
 def has_more(path: str, most: int) -> bool:
@@ -351,14 +352,23 @@ def _is_all_private(prefix: str) -> bool:
     return any(mark is not None and is_private(mark.mode) for mark in marks)
 
 
-def _statuses_in(path: str, most: int) -> dict[str, tuple[int, ...]] | None:
-    """Return all that a folder's rows depend on, unless it is too large or changing."""
+def _hash_of(statuses: Iterable[tuple[str, tuple[int, ...]]]) -> bytes:
+    """Hash names with the fields of _VERSION, without holding them all in memory."""
+    hasher = blake2b()
+    for name, status in statuses:
+        hasher.update(b"%a" % name + b" %d %d %d %d %d %d\n" % status)
+    return hasher.digest()
+
+
+def _version_of(path: str, most: int) -> bytes | None:
+    """Hash all that a folder's rows depend on, unless it is too large or changing."""
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         with suppress(OSError), os.scandir(fd) as listing:
-            found = list(islice(listing, max(most, 0) + 1))
-            if len(found) <= most:
-                return {e.name: _VERSION(e.stat(follow_symlinks=False)) for e in found}
+            # A list of the entries themselves would keep the whole status of each.
+            names = sorted(each.name for each in islice(listing, max(most, 0) + 1))
+            if len(names) <= most:
+                return _hash_of((n, _VERSION(os.lstat(n, dir_fd=fd))) for n in names)
         return None
     finally:
         os.close(fd)
@@ -414,17 +424,16 @@ class _Walk:
         """Return a folder's entries; None if there are too many. Raises OSError."""
         full = self._tree.full(path).rstrip("/")
         is_plain = not (self._rules or self._claims.unlisted or self._has_mounts(path))
-        statuses = _statuses_in(full + "/", room) if is_plain else None
-        known = _plain_folders.get(full, statuses)
+        version = _version_of(full + "/", room) if is_plain else None
+        known = _plain_folders.get(full, version)
         if known is not None:
             return known
         if has_more(full + "/", room):
             return None
         folder = dict(self._entries(path, only_top))
-        # Unlike `statuses`, this shares its names and numbers with the rows.
-        version = {name: (*row[:5], row.device) for name, row in folder.items()}
+        listed = ((name, (*row[:5], row.device)) for name, row in folder.items())
         # Links and the logs of databases depend on more than their own status.
-        if statuses == version:
+        if version is not None and version == _hash_of(listed):
             if not any(
                 r.target or n.endswith(sqlite_files.COMPANIONS)
                 for n, r in folder.items()

@@ -1,7 +1,9 @@
 """What a series of calls remembers is used only while it is true."""
 
 import json
+import os
 import time
+import tracemalloc
 from collections import Counter, OrderedDict
 
 import pytest
@@ -14,7 +16,7 @@ from node.view.caller.added_names import AddedNames
 from node.view.caller.file_source import FileSource, SourceSite
 from node.view.caller.kept_versions import FetchNotes, KeptVersions
 from node.view.chunk_cache import ChunkCache
-from node.view.directory_index import pack_index, parse_index
+from node.view.directory_index import ROWS_AT_ONCE, pack_index, parse_index
 from node.view.server.mirror import Mirror, MirrorSource, Unanswered
 from node.view.view_frames import split_message
 
@@ -108,6 +110,53 @@ def test_an_index_keeps_odd_names(calls, name):
     data = pack_index(index)
     forget_all()  # as on another node
     assert parse_index(data) == index
+
+
+def rewrite_with_old_times(path):
+    status = path.stat()
+    path.write_text("2")
+    os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
+
+
+CHANGES = {
+    "rewritten": rewrite_with_old_times,
+    "mode": lambda path: path.chmod(0o700),
+    "renamed": lambda path: path.rename(path.with_name("\udcff\n")),
+    "removed": lambda path: path.unlink(),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_a_folder_is_listed_again_only_after_a_change(calls, monkeypatch, change):
+    before = calls.index()
+    CHANGES[change](calls.top / "b/2")
+    current = indexing.list_folder(f"{calls.top}/b")
+    assert calls.index().folders["b"] == current != before.folders["b"]
+    monkeypatch.setattr(indexing, "list_folder", None)
+    assert calls.index().folders["b"] == current
+
+
+@pytest.mark.parametrize("count", [0, ROWS_AT_ONCE, 2 * ROWS_AT_ONCE + 1])
+def test_an_index_keeps_a_folder_of_any_size(calls, count):
+    index = calls.index()
+    rows = {str(number): index.row("a/1") for number in range(count)}
+    data = pack_index(index._replace(folders={"": rows}))
+    forget_all()  # as on another node
+    assert parse_index(data).folders == {"": rows}
+
+
+@pytest.mark.medium
+def test_making_an_index_takes_under_a_kibibyte_for_each_file(calls):
+    """Python keeps the memory of this peak, so it adds to the size of an idle node."""
+    count = 3000
+    for number in range(count):
+        (calls.top / str(number)).touch()
+    tracemalloc.start()
+    try:
+        assert calls.index().is_complete
+        assert tracemalloc.get_traced_memory()[1] < count * 1024
+    finally:
+        tracemalloc.stop()
 
 
 def test_each_node_keeps_one_copy_of_a_listing(calls):
