@@ -23,6 +23,14 @@ else:
         def __init_subclass__(cls, total=True):
             pass
 
+    def _replace(self, **changes):
+        # The standard method resizes a temporary tuple. That fills Python's free list
+        # for each length with 2,000 tuples, which are never used again.
+        values = list(self)
+        for field, value in changes.items():
+            values[self._fields.index(field)] = value
+        return tuple.__new__(type(self), values)
+
     class _TupleMaker(type):
         def __new__(cls, name, bases, body):
             if not bases:
@@ -31,6 +39,7 @@ else:
             defaults = {field: body.pop(field) for field in fields if field in body}
             made = namedtuple(name, fields, defaults=defaults.values())
             made._field_defaults = defaults  # Debian 10's Python 3.7.3 misspells it.
+            made._replace = _replace
             for attribute, value in body.items():
                 setattr(made, attribute, value)
             return made
