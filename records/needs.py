@@ -326,7 +326,7 @@ def _link(value: object) -> tuple[str, str]:
     return parse_path(path), parse_path(target)
 
 
-@shared
+@lru_cache(maxsize=NEEDS_CACHED)
 def _decode_submitter(text: object) -> Submitter:
     values: dict[str, object] = dict(zip(SUBMITTER, Submitter()))
     for name, each in mapping(json.loads(string(text))).items():
@@ -334,7 +334,7 @@ def _decode_submitter(text: object) -> Submitter:
     return Submitter._make(values.values())
 
 
-@shared
+@lru_cache(maxsize=NEEDS_CACHED)
 def _encode_submitter(submitter: Submitter) -> dict[str, object]:
     return _unusual(SUBMITTER, submitter, Submitter())
 

@@ -19,7 +19,10 @@ _STATES = list(State)
 _WINDOW, _MODEL_BYTES = -12, 3800
 MODELS_MAX = 256  # They are never freed, and their number must fit a byte.
 # A packed record above POOR_BYTES is unlike its model, probably that of another job.
-POOR_BYTES, WASTE_BYTES_MAX = 150, 1 << 20
+POOR_BYTES = 150
+# A new model is made after this many bytes of such records for each existing model. So
+# the first jobs get theirs soon, and the models still last for 255 MiB of such records.
+WASTE_BYTES_PER_MODEL = 8 << 10
 # The latest finished records stay unpacked too, because the disk, the peers and
 # deliveries ask for them.
 RECENT_MAX, BUSY_FACTOR = 32, 16  # Ranges end at once, so a busy node keeps more.
@@ -33,7 +36,7 @@ class Records(Mapping[str, Record]):
         self.live: dict[str, Record] = {}  # tasks that wait or run
         self.packed: dict[str, bytes] = {}  # the others, in the order they finished
         self._models: list[bytes] = []  # zlib dictionaries; new records use the last
-        self._waste = WASTE_BYTES_MAX  # bytes of poorly packed records since that one
+        self._waste = 0  # bytes of poorly packed records since that one
         self._recent: dict[str, tuple[Record, str]] = {}  # by key, with their texts
         self._away: set[str] = set()  # those of them that have yet to be delivered
 
@@ -78,9 +81,12 @@ class Records(Mapping[str, Record]):
     def pack(self, key: str, text: str) -> None:
         """Keep a record as compressed text: 100,000 of them take about 25 MiB."""
         record = self.live.pop(key)
+        if not self.live:
+            self.live.clear()  # Only this gives the dictionary's memory back.
         data = text.encode("ascii")
         state = _STATES.index(record.state)
-        if self._waste >= WASTE_BYTES_MAX and len(self._models) < MODELS_MAX:
+        models = len(self._models)
+        if self._waste >= models * WASTE_BYTES_PER_MODEL and models < MODELS_MAX:
             self._models.append(data[-_MODEL_BYTES:])
             self._waste = 0
         model = self._models[-1]

@@ -415,7 +415,7 @@ def test_a_task_that_just_ended_needs_no_unpacking_and_is_not_shared(monkeypatch
 
 def test_finished_tasks_with_long_records_keep_only_their_differences():
     queue, common = Queue(lambda *change: None), random.Random(1).getrandbits(8000)
-    commands = ["another job", *(f"echo {common:x} {n}" for n in range(1000))]
+    commands = ["another job", *(f"echo {common:x} {n}" for n in range(20))]
     for number, command in enumerate(commands):
         key, task = f"{number}-{W}", NewTask(command, Needs())
         queue.join(queue.new(key, task, "me", 0.0))
