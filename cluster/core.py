@@ -549,7 +549,7 @@ class Core(Node):
 
     def is_coming(self, record: Record) -> bool:
         """Return whether this comrade is going to deliver a finished task's results."""
-        return self.deliveries.is_coming(record)
+        return self.deliveries.is_coming(record.key)
 
     def on_delivery(
         self, key: str, run_key: str, outcome: Delivery, text: str = ""

@@ -130,10 +130,12 @@ class DueResults:
         """Look at all homes again, since one of them may be the new ghost."""
         self._changed.update(dict.fromkeys(self._due))
 
-    def is_coming(self, record: Record) -> bool:
+    def is_coming(self, key: str) -> bool:
         """Return whether this comrade is going to deliver a finished task's results."""
-        is_due = self._is_due(record.key, record.home)
-        return is_due and self._local_node(record.home.node) is not None
+        home = self.away.get(key)
+        if home is None or not self._is_due(key, home):
+            return False
+        return self._local_node(home.node) is not None
 
     def flush(self) -> None:
         """Start the deliveries that may start."""

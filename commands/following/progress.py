@@ -58,6 +58,7 @@ class Progress:
         self._unfinished = awaited(core, records) if call.caller.is_terminal(2) else []
         self._unfinished.reverse()
         self._finished: deque[Record] = deque(maxlen=time_left.SAMPLE_TASKS)
+        self._coming: dict[str, int] = {}  # bytes of undelivered results, by task
         self._seen_version = -1, -1
         # Output may be about to appear, so only a silent wait draws its line at once.
         self._update_at = core.now + (0.0 if is_logged else UPDATE_S)
@@ -90,22 +91,39 @@ class Progress:
         self._update_at = core.now + UPDATE_S + len(records) / TASKS_PER_EXTRA_S
         if self._is_one_of_many:
             self._update_at += LOG_S
-        left = awaited(core, records)
+        live = records.among(core.queue.records.live)
+        unfinished = [record for record in live if is_open(core, record.key)]
+        self._coming = dict(self._coming_results(records))
+        left = len(unfinished) + len(self._coming)
         states = Counter(records.states())
-        self._counts = f"{self._total - len(left)}/{self._total} finished"
+        self._counts = f"{self._total - left}/{self._total} finished"
         for state in (State.RUNNING, State.FAILED):
             if states[state]:
                 self._counts += f", {states[state]} {state.value}"
         if call.caller.is_terminal(2) and left and not self._is_one_of_many:
-            call.progress(self._line(left, is_running=states[State.RUNNING] > 0))
+            call.progress(self._line(unfinished, is_running=states[State.RUNNING] > 0))
         self._log()
         # The list is in reverse, so this keeps the first task of each group.
-        firsts = {id(r.group_shape): r for r in left if r.state is State.WAITING}
+        firsts = {id(r.group_shape): r for r in unfinished if r.state is State.WAITING}
         waiting = sorted(firsts.values())[:EXPLAINED_MAX]
         self._explain_standstill(waiting)
         for message in self._held.news(waiting):
             call.err(message)
-        await self._check_hope(left)
+        if not self._coming:
+            await self._check_hope(unfinished)
+
+    def _coming_results(self, records: TaskList) -> Iterator[tuple[str, int]]:
+        """Yield the items for `_coming`. No record is unpacked a second time."""
+        core = self._call.core
+        away = core.deliveries.away
+        for index, key in enumerate(records.keys):
+            if (
+                key in away
+                and core.deliveries.is_coming(key)
+                and not is_open(core, key)
+            ):
+                known = self._coming.get(key)
+                yield key, _result_bytes(records[index]) if known is None else known
 
     def _explain_standstill(self, waiting: list[Record]) -> None:
         """Say once if a task waits for a machine with its programs or size."""
@@ -137,12 +155,11 @@ class Progress:
         advice = MAY_LEAVE if leave is PowerOffAnswer.YES else MAY_MOSTLY_LEAVE
         return TO_DISKLESS[advice] if self._departure.relies_on_memory else advice
 
-    def _line(self, left: list[Record], is_running: bool) -> str:
+    def _line(self, unfinished: list[Record], is_running: bool) -> str:
         core = self._call.core
-        unfinished = [record for record in left if is_open(core, record.key)]
         if not unfinished:
-            size = format_size(sum(_result_bytes(record) for record in left))
-            return f"receiving the results of {counted(len(left))}: {size}"
+            size = format_size(sum(self._coming.values()))
+            return f"receiving the results of {counted(len(self._coming))}: {size}"
         advice = self._advice(unfinished)
         tail = f"  {advice}" if advice else ""
         room = max(self._call.caller.columns - 1 - len(tail), TEXT_CHARS_MIN)
@@ -162,7 +179,8 @@ class Progress:
                 break
         width = min(BAR_CHARS, room - len(f"{text}  []"))
         if width >= BAR_CHARS_MIN and self._total > 1:
-            filled = width * (self._total - len(left)) // self._total
+            done = self._total - len(unfinished) - len(self._coming)
+            filled = width * done // self._total
             text += f"  [{('#' * filled).ljust(width, '.')}]"
         return cut(text, room) + tail
 

@@ -107,6 +107,15 @@ class TaskList:
                 indexes.append(index)
         return self.chosen(indexes)
 
+    def pack_finished(self) -> None:
+        """Keep only the packed form of the tasks that have finished in this list."""
+        table = self._table
+        for index, held in enumerate(self._held):
+            if isinstance(held, Record) and held.key in table.packed:
+                _, _, state = table.head(held.key)
+                if state is held.state:  # A later deletion must not hide its outcome.
+                    self._held[index] = table.packed[held.key]
+
     def reverse(self) -> None:
         """Reverse the order."""
         self.keys.reverse()

@@ -69,6 +69,7 @@ async def map_(call: Call) -> int:
     if "--dry-run" in options:
         await print_dry_run(call, built, rows)
         return 0
+    del rows
     try:
         with resuming.attending(call):
             return await _run_job(

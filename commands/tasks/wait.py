@@ -279,6 +279,8 @@ async def _follow(
         elif core.now >= progress.due_at:
             both = lookup.listing(call).add_from(failures).add_from(remaining)
             await progress.update(both)
+            del both
+            remaining.pack_finished()  # Thousands may be awaiting delivery or printing.
         elif is_batching:
             is_batching = False
             await call.sleep(BATCH_S)

@@ -1,12 +1,15 @@
 """Commands on a large job keep its tasks packed, and outlast their purging."""
 
+import gc
 import tracemalloc
 
 import pytest
 
+from cluster.contents.due_results import Delivery
 from commands.following.task_list import TaskList
+from records import table
 from records.checks import canonical
-from records.record import Phase, State
+from records.record import Phase, Record, State
 from tests.support.fakes.offline_comrade import OfflineComrade
 
 WRITER = "b" * 16
@@ -68,3 +71,68 @@ def test_a_list_keeps_the_tasks_that_are_purged_meanwhile():
     queue.purge(tasks.keys)
     assert not queue.records and list(tasks.states()) == [State.FAILED] * 3
     assert [record.value for record in tasks] == ["1", "2", "3"]
+
+
+def with_waiting_job(count):
+    """Return a drained comrade, and the keys of a job whose results belong there."""
+    comrade = OfflineComrade()
+    comrade.core.executor.offer["draining"] = True
+    keys = [f"{number}-{WRITER}" for number in range(1, count + 1)]
+    home = f"{comrade.core.members.node_id}:/"
+    for order, key in enumerate(keys):
+        task = {"k": key, "o": order, "c": "x", "label": f"job/{keys[0]}", "home": home}
+        assert comrade.core.queue.merge([canonical(task)])
+    return comrade, keys
+
+
+def end_with_result(queue, key):
+    run = f"1.1.{WRITER}.{key.partition('-')[0]}"
+    queue.grant(key, run, WRITER)
+    queue.advance(key, run, Phase.ENDED, exit=0, left=[1024, "a" * 64])
+    return run
+
+
+def unpacked_records():
+    gc.collect()
+    return sum(type(each) is Record for each in gc.get_objects())
+
+
+@pytest.mark.medium
+def test_a_wait_does_not_hold_the_records_of_undelivered_tasks(monkeypatch):
+    monkeypatch.setattr(table, "RECENT_MAX", 0)
+    before = unpacked_records()
+    comrade, keys = with_waiting_job(100)
+    client = comrade.client("wait", "job")
+    comrade.advance(1)
+    for key in keys:
+        end_with_result(comrade.core.queue, key)
+    comrade.advance(1)
+    assert client.answer.code is None and not comrade.logged
+    assert unpacked_records() - before < 20
+
+
+def test_a_wait_counts_the_results_that_have_yet_to_arrive():
+    comrade, keys = with_waiting_job(3)
+    client = comrade.client("wait", "job", tty="2")
+    comrade.advance(1)
+    runs = {key: end_with_result(comrade.core.queue, key) for key in keys}
+    for left in "3 tasks: 3K", "2 tasks: 2K", "1 task: 1K":
+        comrade.advance(1)
+        assert client.answer.code is None
+        assert client.answer.progress[-1].endswith(f"receiving the results of {left}")
+        comrade.core.on_delivery(*runs.popitem(), Delivery.DELIVERED)
+    comrade.advance(1)
+    assert client.answer.code == 0
+
+
+def test_packing_a_list_keeps_the_outcome_of_tasks_that_are_deleted_or_purged():
+    comrade, keys = with_waiting_job(3)
+    queue = comrade.core.queue
+    tasks = TaskList(queue.records).add_keys(keys)
+    for key in keys[:2]:
+        end_with_result(queue, key)
+    queue.change(keys[0], "deleted", True)
+    tasks.pack_finished()
+    end_with_result(queue, keys[2])
+    queue.purge(keys)
+    assert [record.state for record in tasks] == [State.DONE] * 3
