@@ -6,7 +6,8 @@
 A row is CASE, or CASE:SECONDS for another length of a task. Each is the first job of a
 new cluster, without any option. To mislead the forecast, a machine's quota is lowered
 after its node has measured its speed. As in laptop.py, a task computes until it has
-used its processor time, so rows with the same tasks share one local loop.
+used its processor time. So the laptop alone needs at least the sum of the tasks'
+lengths, and the map is compared with that.
 """
 
 import os
@@ -15,7 +16,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import NamedTuple, Tuple
 
-from tests.bench.laptop import SUM, loop_of
+from tests.bench.laptop import SUM
 from tests.bench.views import called_s
 from tests.support.machines import netlab
 from tests.support.machines.bare_lan import CALLER, Setup, bare_lan
@@ -34,7 +35,7 @@ class Case(NamedTuple):
 
 
 def uneven(position):
-    return Case(tuple(10 if each == position else 1 for each in range(12)))
+    return Case(tuple(10 if each == position else 1 for each in range(12)), task_s=8)
 
 
 HALF = Case(laptop=0.72, others=0.36)
@@ -42,6 +43,7 @@ CASES = {
     "slow": Case(),
     "misjudged": Case(others=0.09, measured=0.9),
     "opening": Case(others=0.09, measured=0.9, steps=10000),
+    "longer": Case(others=0.09, measured=0.9, task_s=30),
     "long_first": uneven(0),
     "long_middle": uneven(5),
     "long_last": uneven(11),
@@ -70,8 +72,8 @@ def limit_of(lan, line):
         return sum(pool.map(cores_of, lan.all))
 
 
-def measure_case(name, case, loops_s):
-    """Print one row. `loops_s` has the local loops that were timed before."""
+def measure_case(name, case):
+    """Print one row."""
     values = [f"{n * case.task_s * case.laptop:.3f}" for n in case.lengths]
     old, words = Setup(share=case.measured or case.others), " ".join(values)
     line = SUM.replace("BUSY", "ARGV[1]").replace("10000", str(case.steps))
@@ -83,27 +85,23 @@ def measure_case(name, case, loops_s):
             for machine in lan.workers if quota else ():
                 machine.quota.set(*quota)
 
-        def timed(command):
-            seconds = called_s(laptop, folder, command + " >../printed", timeout=3600)
-            assert laptop.check("cat ../printed", folder).split() == values
-            return seconds
-
         limit(case.others)
         collapse = threading.Timer(case.task_s, limit, case.collapse)
         collapse.start()
-        map_s = timed(f"leoronic_map {shlex.quote(line)} -- {words}")
+        command = f"leoronic_map {shlex.quote(line)} -- {words} >../printed"
+        map_s = called_s(laptop, folder, command, timeout=3600)
+        assert laptop.check("cat ../printed", folder).split() == values
         collapse.join()
         limit(old.share)
-        rows, tasks = laptop.rows(), (case.laptop, *sorted(values))
+        rows = laptop.rows()
         away = sum(row["node"] != laptop.name for row in rows)
         told = laptop.check("\n".join(f"leoronic_why {row['id']}" for row in rows))
-        if tasks not in loops_s:
-            loops_s[tasks] = timed(loop_of(line, words))
         if name == "many":
             work_s = sum(map(float, values))
             name += f" (limit {work_s / limit_of(lan, line):.1f} s)"
-    cells = [name, f"{case.task_s:g}", f"{loops_s[tasks]:.1f}", f"{map_s:.1f}"]
-    cells += [f"{loops_s[tasks] / map_s:.2f}", away, told.count("has finished first")]
+    alone_s = sum(case.lengths) * case.task_s
+    cells = [name, f"{case.task_s:g}", f"{alone_s:.1f}", f"{map_s:.1f}"]
+    cells += [f"{alone_s / map_s:.2f}", away, told.count("has finished first")]
     print("| %s |" % " | ".join(map(str, cells)), flush=True)
 
 
@@ -114,8 +112,7 @@ def measure():
         return
     print("| case | task, s | alone, s | map, s | speed | elsewhere | by copies |")
     print("|" + "---|" * 7)
-    loops_s = {}
     for row in os.environ.get("LAST_TASK_ROWS", "").split() or CASES:
         name, _, seconds = row.partition(":")
         case = CASES[name]
-        measure_case(name, case._replace(task_s=float(seconds or case.task_s)), loops_s)
+        measure_case(name, case._replace(task_s=float(seconds or case.task_s)))
