@@ -5,7 +5,6 @@ The nodes belong to ordinary users. Only a full view gives the worker the progra
 """
 
 import json
-import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -15,10 +14,11 @@ import pytest
 from node.version import VERSION
 from records.ways import Way
 from tests.support.clusters.every_way import Caller
-from tests.support.clusters.nodes import at_once, await_component
-from tests.support.clusters.user_cluster import give_to, machine_for, user_cluster
+from tests.support.clusters.nodes import await_component
+from tests.support.clusters.user_cluster import machine_for, user_cluster
 from tests.support.fakes.round_trips import tree, write
 from tests.support.helpers import copy_program, until
+from tests.support.versions.released_state import upgrade_machines
 from tests.support.versions.releases import SINCE_1_3, checkout, newest_in_ci
 from tests.support.versions.updates import Ghost
 
@@ -60,15 +60,6 @@ def ann(cluster):
         yield user
 
 
-def upgrade(*nodes):
-    """Kill nodes, and start the current version in their place."""
-    for node in nodes:
-        node.end(signal.SIGKILL)
-        node.program = copy_program(node.top / "new version")
-        give_to(node.top.stat().st_uid, node.program)
-    at_once([node.start for node in nodes])
-
-
 def gate(ann):
     """Return a command that notes a value's start, and waits for `open_gate`.
 
@@ -105,7 +96,7 @@ def test_waiting_maps_keep_their_views_times_and_notifications(cluster, ann):
         {MAP} --no-wait --name soon --at +{DELAY_S}s 'date +{{}}' -- %s.%N
         {MAP} --no-wait --name tonight --at +9h true -- a"""
     )
-    upgrade(*cluster.nodes)
+    upgrade_machines(*cluster.nodes)
     at = ann.check("leoronic_wait held soon; leoronic_get_output soon")
     assert float(at) >= began + DELAY_S
     assert ann.check("cat a.out b.out") == "beside\nunsent\n7\n" * 2
@@ -127,10 +118,10 @@ def test_a_stored_trace_lets_a_map_finish_while_its_caller_is_off(ann):
 
     until("the worker has the trace", is_safe)
     ann.node.stop()
-    upgrade(ann.worker)
+    upgrade_machines(ann.worker)
     open_gate(ann, "bc")
     until("all are done", lambda: [*ann.worker.states().values()] == ["done"] * 3)
-    upgrade(ann.node)
+    upgrade_machines(ann.node)
     assert notification(ann) == "job 3 0\n"
     assert ann.check("cat *.out") == "123" and ann.ways_used() == {Way.FULL}
 
@@ -150,7 +141,7 @@ def test_undelivered_results_outside_the_directory_reach_home_and_the_next_step(
     until("both are done", lambda: [*ann.worker.states().values()].count("done") == 2)
     ann.worker.stop()  # A task shows as done before its end is on the disk.
     assert not tree(ann.top / "out")
-    upgrade(*cluster.nodes)
+    upgrade_machines(*cluster.nodes)
     ann.worker.call("leoronic_add_tag", "go")
     assert ann.check("leoronic_wait job next; leoronic_get_output next") == "3\n50000\n"
     numbers = {str(n): ann.check(f"seq {n}") for n in (3, 50000)}
@@ -169,7 +160,7 @@ def test_a_named_pool_and_resume_still_know_the_files_that_were_fetched(cluster,
         return ann.check(script), len(ledger.read_text().split())
 
     assert run() == ("3\n[3, 6]\n", 2)
-    upgrade(*cluster.nodes)
+    upgrade_machines(*cluster.nodes)
     await_component(cluster.nodes)
     assert run() == ("[3, 6]\n", 2)
     write(ann.top, factor="10\n")

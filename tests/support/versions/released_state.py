@@ -3,7 +3,9 @@
 import random
 import signal
 
-from tests.support.helpers import CHECKOUT, until
+from tests.support.clusters.nodes import at_once
+from tests.support.clusters.user_cluster import give_to
+from tests.support.helpers import CHECKOUT, copy_program, until
 
 INPUT = random.Random(1).getrandbits(8 * 300_000).to_bytes(300_000, "big")
 
@@ -13,6 +15,15 @@ def upgrade(node, number=signal.SIGTERM):
     node.end(number)
     node.program = CHECKOUT
     node.start()
+
+
+def upgrade_machines(*nodes):
+    """Kill nodes of ordinary users, and start copies of the current version."""
+    for node in nodes:
+        node.end(signal.SIGKILL)
+        node.program = copy_program(node.top / "new version")
+        give_to(node.top.stat().st_uid, node.program)
+    at_once([node.start for node in nodes])
 
 
 def fill(node):
