@@ -130,7 +130,7 @@ SAME_THING = {
 SHARED = {
     "python.leoronic." + name
     for name in """control inputs.decoding inputs.file_choice inputs.ignore
-        inputs.credentials inputs.privacy inputs.remote_mounts
+        inputs.credentials inputs.file_status inputs.privacy inputs.remote_mounts
         inputs.handover inputs.small_files inputs.tree task_options""".split()
 }
 # These parts of the core work only through core.py, which decides their order.
