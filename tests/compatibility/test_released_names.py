@@ -264,7 +264,9 @@ def test_the_routes_of_the_page_answer_its_owner_with_the_same_fields(busy):
             assert_has_shape(json.loads(now), json.loads(before), route)
 
 
-@pytest.mark.parametrize("commit", [None, *(r.commit for r in RELEASES[1:])])
+@pytest.mark.parametrize(
+    "commit", [None, *newest_in_ci([r.commit for r in RELEASES[1:]])]
+)
 def test_the_page_takes_files_jobs_and_commands(commit, node_of):
     node = node_of(checkout(commit) if commit else CHECKOUT, "page")
     url, key = page_of(node)

@@ -15,14 +15,22 @@ from tests.support.clusters.nodes import Cluster, Member, await_component, await
 from tests.support.helpers import CHECKOUT, until
 from tests.support.tiers import extra
 from tests.support.versions.released_state import INPUT, fill, upgrade
-from tests.support.versions.releases import RELEASES, SINCE_1_2, checkout, newest_in_ci
+from tests.support.versions.releases import (
+    RELEASES,
+    SINCE_1_2,
+    checkout,
+    ends_in_ci,
+    newest_in_ci,
+)
 
 LONG_LIST = 1200  # format 1 wrote a list of over 1,000 tasks in several parts
 DEFAULT_HOME = {"LEORONIC_HOME": ""}
 
-each_release = pytest.mark.parametrize("release", RELEASES, ids=lambda r: r.commit)
+each_release = pytest.mark.parametrize(
+    "release", ends_in_ci(RELEASES, 2), ids=lambda r: r.commit
+)
 since_the_short_way = pytest.mark.parametrize(
-    "commit", [r.commit for r in RELEASES[1:]]
+    "commit", ends_in_ci([r.commit for r in RELEASES[1:]])
 )
 # Only the first release had another default place, so for the others it is a variant.
 each_release_and_place = pytest.mark.parametrize(
@@ -124,7 +132,7 @@ def test_tasks_of_the_short_way_deliver_their_results_after_an_upgrade(commit):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", SINCE_1_2, ids="{0.commit}".format)
+@pytest.mark.parametrize("release", ends_in_ci(SINCE_1_2), ids="{0.commit}".format)
 def test_a_map_is_resumed_and_retried_with_its_variables_and_files(release):
     line = "leoronic_map --name job --env N=5 'cat {}; echo $N; test {} = a' -- a b"
     with Member(program=checkout(release.commit)) as node:

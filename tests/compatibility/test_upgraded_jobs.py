@@ -9,13 +9,15 @@ from tests.support.clusters.nodes import Member
 from tests.support.helpers import CHECKOUT, PATIENCE_S, until
 from tests.support.pools import pool_scripts
 from tests.support.versions.released_state import INPUT, upgrade
-from tests.support.versions.releases import RELEASES, SINCE_1_2, checkout
+from tests.support.versions.releases import RELEASES, SINCE_1_2, checkout, ends_in_ci
 
 pytestmark = pytest.mark.slow
 since_the_short_way = pytest.mark.parametrize(
-    "release", RELEASES[1:], ids="{0[0]}".format
+    "release", ends_in_ci(RELEASES[1:], 2), ids="{0[0]}".format
 )
-since_jobs = pytest.mark.parametrize("release", SINCE_1_2, ids="{0[0]}".format)
+since_jobs = pytest.mark.parametrize(
+    "release", ends_in_ci(SINCE_1_2), ids="{0[0]}".format
+)
 
 
 @pytest.fixture

@@ -40,7 +40,7 @@ with Cluster("scaled", on="worker") as pool:
 """
 
 
-@pytest.fixture(params=SINCE_1_3, ids="{0.commit}".format)
+@pytest.fixture(params=newest_in_ci(SINCE_1_3), ids="{0.commit}".format)
 def program(request):
     return checkout(request.param.commit)
 
@@ -167,9 +167,6 @@ def test_a_named_pool_and_resume_still_know_the_files_that_were_fetched(cluster,
     assert run() == ("10\n[10, 20]\n", 4)
 
 
-@pytest.mark.parametrize(
-    "program", newest_in_ci(SINCE_1_3), ids="{0.commit}".format, indirect=True
-)
 def test_a_map_in_views_of_a_comrade_and_a_ghost_outlasts_an_update(
     program, cluster, ann
 ):

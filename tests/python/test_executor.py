@@ -13,7 +13,7 @@ from tests.support.clusters.nodes import Cluster, until
 from tests.support.clusters.real_ghosts import GhostCluster
 from tests.support.helpers import CHECKOUT, PATIENCE_S, is_alive
 from tests.support.pools.pool_scripts import AS_TASKS, VERSIONS, begin, run
-from tests.support.tiers import extra
+from tests.support.tiers import extra, extra_after
 from tests.support.versions import releases
 
 pytestmark = pytest.mark.medium
@@ -77,7 +77,9 @@ def test_a_pool_passes_the_executor_tests_of_the_standard_library(version):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("python", VERSIONS.values(), ids=list(VERSIONS))
+@pytest.mark.parametrize(
+    "python", extra_after(1, [*VERSIONS.values()]), ids=list(VERSIONS)
+)
 def test_each_python_version_can_call_the_others(three, script, tmp_path, python):
     text = """
 import sys

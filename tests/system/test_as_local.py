@@ -12,8 +12,15 @@ from tests.support.clusters.every_way import tier_for
 from tests.support.samples import as_local
 from tests.support.tiers import extra, slow
 
+# Neighbouring lines are variants of one kind.
+IN_CI = {*as_local.AS_LOCAL[::3], *as_local.OWN_FILES[::2]}
 CASES = [
-    pytest.param(way, line, id=f"{way.value}: {line}", marks=tier_for(way))
+    pytest.param(
+        way,
+        line,
+        id=f"{way.value}: {line}",
+        marks=tier_for(way) if line in IN_CI else pytest.mark.extra,
+    )
     for way in Way
     for line in as_local.ALL_LINES
     if as_local.can_run(way, line)

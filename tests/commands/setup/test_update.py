@@ -36,7 +36,8 @@ from tests.support.versions.updates import (
 
 pytestmark = pytest.mark.timeout(300)
 ONCE_OR_TWICE = [
-    *(pytest.param(each, False, id=each.commit) for each in SINCE_1_2),
+    *(pytest.param(each, False, id=each.commit) for each in (V1_2, SINCE_1_2[-1])),
+    *(extra(each, False, id=each.commit) for each in SINCE_1_2[1:-1]),
     *(extra(each, True, id=f"{each.commit}, twice") for each in SINCE_1_2),
 ]
 OWN_LINES = b"\tgreet() {\n\t\tleoronic_add_tag mine\n}\n\tgreet\n"

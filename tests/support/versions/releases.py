@@ -43,6 +43,11 @@ def newest_in_ci(cases):
     return [*map(extra, cases[:-1]), cases[-1]]
 
 
+def ends_in_ci(cases, oldest=1):
+    """Like `newest_in_ci`, but also keep the oldest, which need code of their own."""
+    return [*cases[:oldest], *newest_in_ci(cases[oldest:])]
+
+
 @functools.lru_cache(maxsize=None)
 def checkout(commit):
     """Return a folder with that release, without its tests. Do not write to it.
