@@ -5,28 +5,8 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import re
 
 PIECE_BYTES = 1 << 20  # of a file, read at once
-FORGETFUL = r"vfat|msdos|exfat|cifs|smb3|fuse\S*"  # kinds of file systems
-EXACT = r"ext[234]|xfs|btrfs|zfs|f2fs|bcachefs|tmpfs|overlay|squashfs"
-
-
-def forgets_inodes(device: int) -> bool:
-    """Return whether a disk renumbers the files that the kernel has evicted."""
-    return _is_of_kind(device, FORGETFUL)
-
-
-def has_exact_times(device: int) -> bool:
-    """Return whether each change on a disk shows at once, with this machine's time."""
-    return not _is_of_kind(device, f"(?!{EXACT})\\S+")
-
-
-def _is_of_kind(device: int, kinds: str) -> bool:
-    with open("/proc/self/mountinfo", "rb") as file:
-        table = os.fsdecode(file.read())
-    number = f"{os.major(device)}:{os.minor(device)}"
-    return re.search(rf"(?m)^\d+ \d+ {number} .* - (?:{kinds}) ", table) is not None
 
 
 def attributes_of(file: str | int) -> dict[str, bytes]:

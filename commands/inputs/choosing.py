@@ -40,6 +40,7 @@ from commands.software import code_variables
 from commands.software.searches import once_per_text
 from commands.software.survey import Shell, Survey, Surveyor
 from leoronic.inputs.file_choice import FileChoice, Omission, Reason
+from leoronic.inputs.file_status import has_exact_times
 from leoronic.inputs.privacy import (
     Consent,
     PrivacyFilter,
@@ -47,7 +48,6 @@ from leoronic.inputs.privacy import (
     is_private_umask,
 )
 from leoronic.inputs.tree import Outside, Tree, view_root
-from node.disk import has_exact_times
 from node.software.job_setting import OF_ONE_MACHINE
 from node.software.probing import ENVIRONMENT_MARKS, find_program
 from node.view.caller.indexing import VIEWLESS_ENTRIES_MAX, Claims
@@ -317,7 +317,7 @@ def _survey(
         texts = {**code.texts, "": " ".join([*request.commands, *large])}
         words = {word for path, text in texts.items() for word in _words_in(path, text)}
         claims = claims._replace(words=words)
-        if plan.is_lean and has_exact_times(os.stat(tree.top).st_dev):
+        if plan.is_lean and has_exact_times(os.stat(tree.top)):
             claims = claims._replace(entries_max=LEAN_ENTRIES_MAX)
         if not (request.can_mount and submitter.serves_views):
             claims = claims._replace(entries_max=VIEWLESS_ENTRIES_MAX)

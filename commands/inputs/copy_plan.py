@@ -169,7 +169,7 @@ def _bytes_in_use(
     contents: ContentStore, files: CallFiles, paths: Iterable[str]
 ) -> int:
     """Return the size of the files that the store keeps anyway, for other tasks."""
-    from node.contents.versions import stamp_of, versions_of
+    from node.contents.versions import hash_of_status, versions_of
 
     size = 0
     needed = contents.needed()
@@ -180,7 +180,7 @@ def _bytes_in_use(
             if v.digest in needed or contents.is_fresh(v.digest)
         )
         with suppress(OSError):
-            if stamp_of(os.stat(f"{files.top}/{path}")) in [
+            if hash_of_status(os.stat(f"{files.top}/{path}")) in [
                 each.stamp for each in kept
             ]:
                 size += files.sizes[path]

@@ -10,6 +10,7 @@ import os
 from contextlib import suppress
 
 from commands.port.remote_work import Json, WorkSite
+from leoronic.inputs.file_status import is_touched_since
 from node.contents.filesystem import status_of
 from node.software import likeness, probing, profile
 from node.view.caller.kept_versions import FetchNotes
@@ -32,7 +33,8 @@ def replaced_programs(site: WorkSite, request: Json) -> Json:
     replaced = set()
     for path in paths:
         real = os.path.realpath(path)
-        times = (each.st_ctime_ns for each in map(status_of, (path, real)) if each)
-        if not is_within(real, top) and max(times, default=0) > since_ns:
+        found_now = filter(None, map(status_of, (path, real)))
+        is_new = any(is_touched_since(each, since_ns) for each in found_now)
+        if is_new and not is_within(real, top):
             replaced.add(real)
     return sorted(replaced)

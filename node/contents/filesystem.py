@@ -8,37 +8,13 @@ import stat
 import time
 from typing import BinaryIO, Generator
 
+from leoronic.inputs.file_status import has_stamp, stamp_of
 from node.disk import PIECE_BYTES
-from records.compat import NamedTuple
 
 PART_PREFIX = ".leoronic_part_"  # of a file that is still being written
 OVERFLOW_PREFIX = ".leoronic_result_"  # of a content that did not fit the state disk
 CHANGED = "it changed while it was read"
-COARSE_NS = 10**7  # exFAT counts time in hundredths of a second, others in seconds
-COARSEST_NS = 2 * 10**9  # FAT
 DEEP_PATH_CHARS = 2000  # well below the longest path that Linux accepts
-
-
-class Signature(NamedTuple):
-    """The parts of a file's status that change when the file does."""
-
-    mode: int
-    inode: int
-    size: int
-    modified_ns: int
-    changed_ns: int
-
-
-def signature(status: os.stat_result) -> Signature:
-    """Return the signature of a file's status."""
-    times = status.st_mtime_ns, status.st_ctime_ns
-    return Signature(status.st_mode, status.st_ino, status.st_size, *times)
-
-
-def has_signature(status: os.stat_result, known: Signature) -> bool:
-    """Return whether a status has a signature. Making one would take twice as long."""
-    times = status.st_mtime_ns, status.st_ctime_ns
-    return (status.st_mode, status.st_ino, status.st_size) + times == known
 
 
 def status_of(path: str) -> os.stat_result | None:
@@ -58,18 +34,6 @@ def outline(path: str) -> str:
     return "/".join(name.rstrip(". ") for name in path.upper().split("/"))
 
 
-def has_size_and_time(path: str, size: int, time_ns: int) -> bool:
-    """Return whether a regular file has this size and time, as far as its disk can."""
-    try:
-        status = os.lstat(path)
-    except OSError:
-        return False
-    difference = abs(status.st_mtime_ns - time_ns)
-    is_rounded = status.st_mtime_ns % COARSE_NS == 0 and difference < COARSEST_NS
-    has_time = difference == 0 or is_rounded
-    return stat.S_ISREG(status.st_mode) and status.st_size == size and has_time
-
-
 def unchanging_pieces(path: str) -> Generator[bytes, None, None]:
     """Yield the bytes of a regular file. Raises OSError if it changes meanwhile."""
     fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK)  # a FIFO must not block us
@@ -87,7 +51,7 @@ def unchanging_pieces(path: str) -> Generator[bytes, None, None]:
             if before.st_size and total > before.st_size:  # files of /proc claim 0
                 raise OSError(errno.EAGAIN, CHANGED)
             yield piece
-        if signature(os.fstat(fd)) != signature(before):
+        if not has_stamp(os.fstat(fd), stamp_of(before)):
             raise OSError(errno.EAGAIN, CHANGED)
     finally:
         os.close(fd)

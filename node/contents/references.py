@@ -19,7 +19,8 @@ from contextlib import contextmanager
 from hashlib import sha256
 from typing import Iterable, Iterator, Sequence
 
-from node.disk import attributes_of, discard, forgets_inodes, no_space
+from leoronic.inputs.file_status import hides_edits
+from node.disk import attributes_of, discard, no_space
 from records.compat import NamedTuple
 
 FILE_NAME = "references.db"
@@ -79,7 +80,7 @@ class Reference(NamedTuple):
                 or _summary(file, status) != self.attributes
             ):
                 return True
-        return changed_ns <= self.changed_ns and forgets_inodes(status.st_dev)
+        return changed_ns <= self.changed_ns and hides_edits(status)
 
 
 class ManifestOutline(NamedTuple):

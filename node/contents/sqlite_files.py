@@ -17,11 +17,10 @@ import time
 from contextlib import closing, contextmanager, suppress
 from typing import Iterator
 
+from leoronic.inputs.file_status import Signature, signature
 from node.contents.filesystem import (
     CHANGED,
-    Signature,
     create_private,
-    signature,
     status_of,
     unchanging_pieces,
     write_all,

@@ -15,8 +15,8 @@ import re
 import threading
 from contextlib import suppress
 
+from leoronic.inputs.file_status import signature
 from node.contents.content_store import ContentStore, digest_of
-from node.contents.filesystem import signature
 from records.compat import NamedTuple
 
 FILE_NAME = "versions"
@@ -34,7 +34,7 @@ class Version(NamedTuple):
     stamp: str
 
 
-def stamp_of(status: os.stat_result | None) -> str:
+def hash_of_status(status: os.stat_result | None) -> str:
     """Return a text that changes when a file does."""
     return _short_hash(repr(status and signature(status)))
 

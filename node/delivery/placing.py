@@ -26,11 +26,12 @@ from functools import partial
 from itertools import chain, takewhile
 from typing import Iterator, Sequence
 
+from leoronic.inputs.file_status import is_touched_since, signature
 from leoronic.inputs.tree import real_path
 from node.contents import permissions, sqlite_files
 from node.contents.confinement import LINKS_RULE, has_no_exit, stays_inside
 from node.contents.delivery_notes import listed
-from node.contents.filesystem import set_mode, set_time, signature, status_of
+from node.contents.filesystem import set_mode, set_time, status_of
 from node.contents.manifest import (
     Entry,
     InodeFate,
@@ -426,7 +427,7 @@ class ResultPlacement:
         if delivered is not None and delivered.version != version:
             delivered = None
         added_ns = self._arrival.origin.added_ns + (self._skew_ns or 0)
-        is_recent = status.st_ctime_ns > added_ns
+        is_recent = is_touched_since(status, added_ns)
         return Occupant(version, is_recent, delivered, staged.is_behind_link)
 
     # --- acting -----------------------------------------------------------------------

@@ -18,6 +18,7 @@ import stat
 from itertools import chain
 from typing import Callable, Iterable, Iterator
 
+from leoronic.inputs.file_status import is_written_since
 from leoronic.inputs.tree import real_path
 from node.contents import git_index, git_links, repositories, sqlite_files
 from node.contents.filesystem import PART_PREFIX, status_of
@@ -237,8 +238,7 @@ class RepositoryChange:
                 continue
             if self._is_new:
                 return True
-            # A new hard link, as from `git clone`, changes only one of the times.
-            is_recent = min(status.st_mtime_ns, status.st_ctime_ns) > added_ns
+            is_recent = is_written_since(status, added_ns)
             is_log = not status.st_size and sqlite_files.database_of(path)
             if is_recent and not (git_index.is_index(path) or is_log):
                 row = self._arrival.delivery_at(self.at(path), status)

@@ -16,6 +16,7 @@ import threading
 from contextlib import suppress
 from typing import Collection, Iterable, Mapping
 
+from leoronic.inputs.file_status import has_size_and_time
 from node.contents.content_store import ContentStore
 from node.contents.manifest import BadManifest, Entry, Manifest, outline_of
 from node.contents.references import reference_to
@@ -84,7 +85,7 @@ def _refer(contents: ContentStore, files: list[DeliveredFile]) -> None:
     for entry, path, time_ns in files:
         with suppress(OSError):
             status = os.lstat(path)
-            if (status.st_size, status.st_mtime_ns) == (entry.size, time_ns):
+            if has_size_and_time(status, entry.size, time_ns):
                 references.append(reference_to(path, status, entry.digest))
     if references:
         with suppress(OSError):  # The files are home all the same.

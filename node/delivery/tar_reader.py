@@ -25,9 +25,9 @@ from functools import partial
 from itertools import chain
 from typing import IO, TYPE_CHECKING, Iterable, cast
 
+from leoronic.inputs.file_status import is_as_written
 from node.contents.filesystem import (
     PART_PREFIX,
-    has_size_and_time,
     make_directories,
     set_mode,
     set_time,
@@ -204,7 +204,7 @@ class Unpacker:
         """Return whether a file is still as it was placed."""
         placed = self._placed.get(path)
         full = os.path.join(self._top, path)
-        return placed is not None and has_size_and_time(full, *placed)
+        return placed is not None and is_as_written(full, *placed)
 
 
 class _PiecesFile(io.RawIOBase):

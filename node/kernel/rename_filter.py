@@ -56,7 +56,7 @@ AT_FDCWD, NO_REPLACE, O_PATH, CLONE_FS = -100, 1, 0o10000000, 0x200
 CAPABILITIES_3, CHROOT_AND_PTRACE = 0x20080522, 1 << 18 | 1 << 19
 PATH_BYTES = 4096
 REFUSED_MAX = 100  # sources that are still there; each takes a descriptor
-TICK_NS = 10**7  # The times of files may lag behind the clock by this much.
+TICK_NS = 2 * 10**7  # as in file_status.py, which this module cannot import
 PART_PREFIX = ".leoronic_part_"  # as in node/contents/filesystem.py
 
 _libc = ctypes.CDLL(None, use_errno=True)

@@ -13,8 +13,9 @@ from __future__ import annotations
 import os
 from typing import Iterator, Mapping
 
+from leoronic.inputs.file_status import is_as_written
 from node.contents.content_store import ContentStore
-from node.contents.filesystem import has_size_and_time, status_of
+from node.contents.filesystem import status_of
 from node.contents.manifest import Entry
 from node.contents.originals import look_at
 from node.errors import FileChanged
@@ -73,7 +74,7 @@ class LentInputs:
         for path, entry in self._lent.items():
             if path in self._changed or lending.is_as_listed(entry, self._job.index):
                 continue
-            if not has_size_and_time(f"{shown}/{path}", entry.size, entry.time_ns):
+            if not is_as_written(f"{shown}/{path}", entry.size, entry.time_ns):
                 self._job.hides_inputs = True
                 raise OSError(f"its view lacks {path}, so it gets a copy")
         return self.void_of(first) if self._changed else None

@@ -13,6 +13,7 @@ from __future__ import annotations
 import os
 import re
 
+from leoronic.inputs.file_status import TICK_S, is_touched_since
 from node.contents.delivery_notes import abridged
 from node.contents.filesystem import status_of
 from node.running.interfaces import FinishedRun
@@ -33,7 +34,6 @@ INTERRUPTED = (
     "a signal interrupted a rename. Unless the program tried again, a file has kept "
     "its old name"
 )
-TICK_S = 0.01  # The times of files may lag behind the clock by this much.
 
 
 def sign_in(run: FinishedRun) -> str:
@@ -73,6 +73,6 @@ def _written(scope: Scope, since_ns: int) -> str:
     """Return a path outside that is spelled out and has changed, or ''."""
     for path in (*scope.written, *scope.named, *scope.spelled):
         now = None if is_nodes(path) else status_of(path)
-        if now is not None and now.st_ctime_ns >= since_ns:
+        if now is not None and is_touched_since(now, since_ns):
             return path
     return next((p for p in scope.named if not (is_nodes(p) or status_of(p))), "")

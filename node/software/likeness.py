@@ -11,6 +11,7 @@ from functools import lru_cache
 from hashlib import sha256
 from typing import Mapping
 
+from leoronic.inputs.file_status import stamp_of
 from node.kernel.mounts import boot_id, mount_sources
 
 SAMPLE_BYTES = 64 << 10  # from each end of a program; the start has a linker's build id
@@ -31,7 +32,7 @@ def _hash_of(value: object) -> str:
 def build_of(path: str) -> int:
     """Return a number for the contents of a program. Raises OSError."""
     status = os.stat(path)
-    return _build_of(path, status.st_size, (status.st_ino, status.st_ctime_ns))
+    return _build_of(path, status.st_size, stamp_of(status))
 
 
 @lru_cache(maxsize=64)

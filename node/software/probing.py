@@ -12,6 +12,7 @@ import time
 from functools import lru_cache
 from typing import Iterator, Mapping
 
+from leoronic.inputs.file_status import Stamp, stamp_of, unsettled_s
 from node.program import ON_PATH
 from node.running.environment import is_executable, which
 from node.software import likeness, system
@@ -34,7 +35,7 @@ from records.submitter import (
 
 ENVIRONMENT_MARKS = ("pyvenv.cfg", "conda-meta")
 FOLDERS_MAX = 100  # whose listings are kept
-SETTLED_S = 2.0  # a folder may change within this time without getting a new mtime
+
 LIBRARY_FOLDERS = ("/lib", "/usr/lib", "/lib64", "/usr/lib64")
 LOADER_SETTINGS, INCLUDES_MAX = "/etc/ld.so.conf", 3
 LOCALES_S = 60.0  # how long the list of locales is trusted
@@ -89,7 +90,7 @@ def is_environment(path: str) -> bool:
 
 
 class _Listing(NamedTuple):
-    version: tuple[int, int] | None  # None: too recent to be trusted
+    version: Stamp | None  # None: too recent to be trusted
     programs: frozenset[str]
     others: list[str]  # `chmod +x` does not change the folder, so these are tried again
 
@@ -101,7 +102,8 @@ def programs_in(folder: str) -> frozenset[str]:
     """Return the names of a folder's programs; the same object until they change."""
     try:
         status = os.stat(folder)
-        version = (status.st_ino, status.st_mtime_ns)
+        version = stamp_of(status)
+        is_settled = not unsettled_s(version.changed_ns)
         known = _listings.get(folder)
         if known is not None and known.version == version:
             if not any(is_executable(f"{folder}/{name}") for name in known.others):
@@ -113,7 +115,6 @@ def programs_in(folder: str) -> frozenset[str]:
     programs = frozenset(n for n in names if os.access(f"{folder}/{n}", os.X_OK))
     if len(_listings) >= FOLDERS_MAX:
         _listings.clear()
-    is_settled = abs(time.time() - status.st_mtime) > SETTLED_S
     others = [name for name in names if name not in programs]
     _listings[folder] = _Listing(version if is_settled else None, programs, others)
     return programs

@@ -15,7 +15,7 @@ from typing import BinaryIO, Iterator, Sequence
 
 from node.contents.content_store import SMALL_OUTPUT_BYTES, ContentStore
 from node.contents.references import Reference
-from node.contents.versions import Version, note_version, stamp_of, versions_of
+from node.contents.versions import Version, hash_of_status, note_version, versions_of
 from node.transfer.blocks import BLOCK_BYTES
 from node.transfer.differences import PROBES, Differ
 from node.transfer.packing import packed_share, sample_of
@@ -38,7 +38,7 @@ def introduce(
     """
     if contents.held.get(digest, 0) <= SMALL_OUTPUT_BYTES:
         return
-    version = Version(digest, stamp_of(status))
+    version = Version(digest, hash_of_status(status))
     known = versions_of(contents, name)
     if [version] != known[:1]:
         note_version(contents, name, version)

@@ -8,6 +8,7 @@ import zlib
 from hashlib import sha256
 from typing import Dict, Iterable
 
+from leoronic.inputs.file_status import Stamp
 from node import packed_json
 from records.checks import flag, mapping, sequence, string
 from records.compat import NamedTuple
@@ -61,6 +62,11 @@ class FileRow(NamedTuple):
     def is_file(self) -> bool:
         """Whether it is a regular file."""
         return stat.S_ISREG(self.mode)
+
+    @property
+    def stamp(self) -> Stamp:
+        """The part of it that a write may change."""
+        return Stamp._make(self[1:5])
 
     @property
     def chunks(self) -> int:

@@ -3,7 +3,7 @@
 A file counts as untouched if its signature is the same, which includes the time of its
 last status change. No program can set that time. It proves nothing, however, if the
 file system's clock has not ticked between our writing the file and the task's start,
-or if the file system has coarse times. Such files are compared by content. Any other
+or if the disk hides edits. Such files are compared by content. Any other
 untouched file costs one look at its status, and is then left out of all further work.
 
 Everything here may block, so it runs in a thread.
@@ -17,18 +17,17 @@ from contextlib import suppress
 from itertools import chain
 from typing import Callable, Container, Iterable, Iterator
 
-from node.contents import permissions, sqlite_files
-from node.contents.content_store import digest_of_all, pieces_of
-from node.contents.filesystem import (
-    COARSE_NS,
+from leoronic.inputs.file_status import (
     COARSEST_NS,
     Signature,
-    has_signature,
-    outline,
-    set_mode,
+    has_size_and_time,
+    is_coarse,
+    proves_untouched,
     signature,
-    status_of,
 )
+from node.contents import permissions, sqlite_files
+from node.contents.content_store import digest_of_all, pieces_of
+from node.contents.filesystem import outline, set_mode, status_of
 from node.contents.manifest import UNKNOWN_MODE, Entry, InodeFate, Kind, check_path
 from node.contents.repositories import is_store
 from node.errors import words
@@ -122,7 +121,7 @@ class Comparison:
                 changes.problems.append(f"{path}: {words(error)}")
                 continue
             ended_ns = ended_ns or self._now_ns()
-            slack = 0 if ended_ns % COARSE_NS else COARSEST_NS
+            slack = COARSEST_NS if is_coarse(ended_ns) else 0
             is_fresh = self._started_ns - slack <= entry.time_ns <= ended_ns + slack
             entry = audiences.mark(entry, placed.entry if placed else None)
             changes.entries.append(entry._replace(is_fresh=is_fresh))
@@ -229,12 +228,8 @@ class Comparison:
 
     def _proves_untouched(self, placed: PlacedEntry, status: os.stat_result) -> bool:
         """Return whether a status shows a file that has not been touched."""
-        changed_ns = status.st_ctime_ns
-        return (
-            changed_ns < self._started_ns
-            and changed_ns % COARSE_NS != 0
-            and placed.entry.kind is Kind.FILE
-            and has_signature(status, placed.signature)
+        return placed.entry.kind is Kind.FILE and proves_untouched(
+            status, placed.signature, self._started_ns
         )
 
     def _change(
@@ -291,7 +286,7 @@ class Comparison:
             return now.inode == before.inode or not is_store(placed.entry.path)
         if placed.entry.kind is Kind.LINK:
             return os.readlink(full) == placed.entry.target
-        if (now.size, now.modified_ns) != (before.size, before.modified_ns):
+        if not has_size_and_time(status, before.size, before.modified_ns):
             return False
         return digest_of_all(pieces_of(full)) == self._hash_of(placed)
 

@@ -16,6 +16,7 @@ from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Callable
 
+from leoronic.inputs.file_status import Signature, is_as_written, signature
 from node.contents.content_store import (
     ContentStore,
     digest_of,
@@ -23,13 +24,10 @@ from node.contents.content_store import (
     pieces_of,
 )
 from node.contents.filesystem import (
-    Signature,
-    has_size_and_time,
     make_directories,
     missing_directories,
     remove_tree,
     set_mode,
-    signature,
 )
 from node.workspace.copy_names import kept_name, unique_name
 from node.workspace.copying import copy_content
@@ -153,7 +151,7 @@ class Copies:
             return
         os.unlink(_owner_file(path))
         size, time_ns = map(int, owner.split()[1:])
-        if has_run or has_size_and_time(path, size, time_ns):
+        if has_run or is_as_written(path, size, time_ns):
             os.unlink(path)
 
     # --- conditions -------------------------------------------------------------------

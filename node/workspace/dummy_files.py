@@ -14,14 +14,8 @@ import threading
 from contextlib import suppress
 from typing import Mapping
 
-from node.contents.filesystem import (
-    Signature,
-    has_signature,
-    set_mode,
-    set_time,
-    signature,
-    status_of,
-)
+from leoronic.inputs.file_status import Signature, has_signature, signature
+from node.contents.filesystem import set_mode, set_time, status_of
 from node.contents.manifest import Entry
 from node.kernel import inotify
 from node.workspace.turns import in_turn

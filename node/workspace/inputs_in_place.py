@@ -10,8 +10,9 @@ import os
 import time
 from typing import Iterable
 
+from leoronic.inputs.file_status import COARSEST_NS, is_coarse
 from node.contents.content_store import ContentStore, digest_of, digest_of_all
-from node.contents.filesystem import COARSE_NS, COARSEST_NS, unchanging_pieces
+from node.contents.filesystem import unchanging_pieces
 from node.contents.manifest import LARGE_BYTES, Entry
 from node.contents.references import Reference, reference_to
 from node.transfer.estimating import introduce_in_place
@@ -23,7 +24,7 @@ TICK_NS = 2 * 10**7  # within which a write may leave a file's times as they are
 def name_in_place(node: str, path: str, status: os.stat_result) -> str:
     """Return what stands for the digest of a file on the node with a lasting id."""
     # Disks with coarse times, such as exFAT, number their files anew at each mount.
-    inode = status.st_ino if status.st_ctime_ns % COARSE_NS else 0
+    inode = 0 if is_coarse(status.st_ctime_ns) else status.st_ino
     times = status.st_mtime_ns, status.st_ctime_ns
     return _name_of(node, path, inode, status.st_size, *times)
 

@@ -15,12 +15,18 @@ from contextlib import suppress
 from itertools import count
 from typing import Callable, Iterable
 
-from node.contents.filesystem import COARSE_NS, Signature, signature
+from leoronic.inputs.file_status import (
+    TICK_S,
+    Signature,
+    has_signature,
+    hides_edits,
+    is_coarse,
+    signature,
+)
 from records.compat import NamedTuple
 from records.needs import File
 
 WORTH_KEEPING_BYTES = 16 << 20
-TICK_S = 0.02  # after this, a change gets a later time than the copy has
 
 
 class Copy(NamedTuple):
@@ -33,7 +39,7 @@ class Copy(NamedTuple):
     def is_untouched(self) -> bool:
         """Return whether it is unchanged and has no second name."""
         status = os.lstat(self.path)
-        return signature(status) == self.signature and status.st_nlink == 1
+        return has_signature(status, self.signature) and status.st_nlink == 1
 
 
 def is_worth_keeping(file: File) -> bool:
@@ -56,8 +62,9 @@ class Reuse:
 
     def watch(self, run: str, file: File, path: str) -> None:
         """Remember how a run's copy looks before the run starts."""
-        copy = Copy(file.digest, path, signature(os.lstat(path)))
-        if copy.signature.changed_ns % COARSE_NS:  # A coarse time proves nothing.
+        status = os.lstat(path)
+        copy = Copy(file.digest, path, signature(status))
+        if not (hides_edits(status) or is_coarse(copy.signature.changed_ns)):
             self._in_use.setdefault(run, []).append(copy)
             time.sleep(TICK_S)
 

@@ -138,10 +138,12 @@ def _stored_before(
     An unchanged status proves nothing after a write through a mapping, or within one
     tick of the clock. So the bytes are compared, at a fraction of the cost of a hash.
     """
-    from node.contents.versions import stamp_of, versions_of
+    from node.contents.versions import hash_of_status, versions_of
 
     known = versions_of(contents, name) if status.st_size >= LARGE_BYTES else []
-    digest = next((each.digest for each in known if each.stamp == stamp_of(status)), "")
+    digest = next(
+        (each.digest for each in known if each.stamp == hash_of_status(status)), ""
+    )
     if not digest or not contents.equals(digest, _read(contents, path, name)):
         return ""
     return digest if contents.renew(digest, status.st_size) else ""

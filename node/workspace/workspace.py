@@ -17,18 +17,16 @@ from contextlib import suppress
 from itertools import groupby
 from typing import BinaryIO, Callable, Iterable, Mapping
 
+from leoronic.inputs.file_status import (
+    COARSEST_NS,
+    TICK_S,
+    has_signature,
+    is_coarse,
+    signature,
+)
 from node.contents import git_index, permissions
 from node.contents.content_store import ContentStore, digest_of_all, pieces_of
-from node.contents.filesystem import (
-    COARSE_NS,
-    COARSEST_NS,
-    has_signature,
-    remove_tree,
-    set_mode,
-    set_time,
-    signature,
-    status_of,
-)
+from node.contents.filesystem import remove_tree, set_mode, set_time, status_of
 from node.contents.manifest import (
     NUMBER_MAX,
     Entry,
@@ -47,8 +45,7 @@ from node.workspace.link_replacements import LinkReplacements
 from node.workspace.turns import MANY_PATHS, in_turn
 from records.needs import File
 
-TICK_S = 0.002  # between two looks at whether the kernel's clock has ticked
-TICK_LOOKS = 6  # it ticks at least every 10 ms
+LOOKS_PER_TICK = 10  # at whether the kernel's clock has ticked
 WORTH_WAITING_BYTES = 2 << 20  # hashing this much takes longer than a tick
 WRITE_S = 50e-6  # the least that writing a file takes
 SLOW_BYTES, SLOW_PATHS = 32 << 20, 5000  # from here on, a removal is noticeable
@@ -248,9 +245,9 @@ class WorkspaceDirectory:
     def _start_clock(self, written_bytes: int) -> None:
         """Note the time; if that saves hashing much later, wait for the next tick."""
         self._started_ns = written_ns = self._now_ns()
-        if written_bytes >= WORTH_WAITING_BYTES and written_ns % COARSE_NS:
-            for _ in range(TICK_LOOKS):
-                time.sleep(TICK_S)
+        if written_bytes >= WORTH_WAITING_BYTES and not is_coarse(written_ns):
+            for _ in range(LOOKS_PER_TICK):
+                time.sleep(TICK_S / LOOKS_PER_TICK)
                 self._started_ns = self._now_ns()
                 if self._started_ns > written_ns:
                     break

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 
-from node.disk import forgets_inodes
+from leoronic.inputs.file_status import hides_edits, is_touched_since
 from node.view import places
 from node.view.caller.added_names import TOP, NamesByFolder
 from node.view.directory_index import DirectoryIndex
@@ -30,10 +30,10 @@ class AddedInodes:
             inode = self._inode_then(path, "/")
             with suppress(OSError):
                 if inode and (
-                    path == self._top or os.lstat(path).st_ctime_ns > since_ns
+                    path == self._top or is_touched_since(os.lstat(path), since_ns)
                 ):
                     status = os.stat(path)
-                    if status.st_ino != inode and not forgets_inodes(status.st_dev):
+                    if status.st_ino != inode and not hides_edits(status):
                         if _listed_inode(path) != inode:
                             return True
         return False

@@ -12,12 +12,13 @@ import os
 import time
 from contextlib import suppress
 from functools import lru_cache
-from typing import Callable, Collection, Container, Dict, Iterable, Mapping, Sequence
+from typing import Collection, Container, Dict, Iterable, Mapping, Sequence
 
+from leoronic.inputs.file_status import has_exact_times, stamp_of, unsettled_s
 from leoronic.inputs.small_files import CACHES
 from leoronic.inputs.tree import TRANSIENT, Tree, directories_above, join
 from node.contents.protected import BOOKKEEPING
-from node.disk import discard, has_exact_times
+from node.disk import discard
 from node.remembered import Remembered
 from node.view import entries
 from records.checks import mapping, string
@@ -25,7 +26,7 @@ from records.compat import NamedTuple
 
 NAMES_MAX = 200_000
 FOLDERS_MAX = 1000  # besides those with files that are sent
-TICK_NS = 5 * 10**7  # for which a further change may leave a folder's time as it is
+
 PRUNE_S = 10.0  # between two looks at all stored ones
 KEPT_BYTES_MAX = 64 << 20  # of all stored ones; a name takes a few bytes
 
@@ -74,12 +75,11 @@ def read_names(
     pending = [(0, 0, "")]
     room = NAMES_MAX
     spare = FOLDERS_MAX
-    is_exact = lru_cache(maxsize=None)(has_exact_times)
     links: list[str] = []
     while pending and spare:
         rank, depth, path = heapq.heappop(pending)
         spare -= rank > 0
-        names = _current_names(f"{top}/{path}", room, is_exact)
+        names = _current_names(f"{top}/{path}", room)
         if names is None:
             continue
         found[path] = names.inodes
@@ -97,24 +97,22 @@ def read_names(
     return found, links
 
 
-def _current_names(
-    folder: str, most: int, is_exact: Callable[[int], bool]
-) -> _FolderNames | None:
+def _current_names(folder: str, most: int) -> _FolderNames | None:
     """List a folder, unless its time shows that it has the names of an earlier call."""
     try:
-        now_ns = time.time_ns()
         status = os.stat(folder)
     except OSError:
         return None
-    version = status.st_dev, status.st_ino, status.st_ctime_ns
+    stamp = stamp_of(status)
+    is_settled = not unsettled_s(stamp.changed_ns)
+    version = status.st_dev, stamp
     known = _listings.get(folder, version)
     if known is not None:
         return known if len(known.inodes) <= most else None
     names = _names_in(folder, most)
     if names is None:
         return None
-    tick_ns = TICK_NS if status.st_ctime_ns % 10**9 else 2 * 10**9
-    if status.st_ctime_ns + tick_ns < now_ns and is_exact(status.st_dev):
+    if is_settled and has_exact_times(status):
         _listings.put(folder, version, names, len(names.inodes) + 1)
     return names
 

@@ -13,31 +13,36 @@ from __future__ import annotations
 
 import os
 import stat
-from functools import lru_cache
 from typing import Iterable, Iterator, Mapping
 
-from node.disk import has_exact_times
+from leoronic.inputs.file_status import (
+    COARSEST_NS,
+    has_exact_times,
+    is_touched_since,
+    stamp_of,
+)
 from node.view import entries, places
 from node.view.caller.file_source import FileSource, Requester
 from node.view.entries import Denied
 from node.view.view_frames import Head
 from records.checks import mapping
 
-TICK_NS = 2 * 10**9  # by which a folder's time may lag, on the coarsest disks
-
 
 def confirm(source: FileSource, requester: Requester, request: Head) -> Head:
     """On the caller's machine: answer such a request. Blocks on the disk."""
-    known_ns = entries.whole(request["known"]) - TICK_NS
+    known_ns = entries.whole(request["known"]) - COARSEST_NS
     renewed = []
     changed = list(_relisted(source, requester, mapping(request["listed"])))
-    is_exact = lru_cache(maxsize=None)(has_exact_times)
     for given, seen in mapping(request["stamps"]).items():
         folder = entries.parse_absolute(given)
         stamps = mapping(seen)
         is_system = source.scope.is_system(folder)
         status = _status(folder)
-        is_old = status and status.st_ctime_ns < known_ns and is_exact(status.st_dev)
+        is_old = (
+            status
+            and has_exact_times(status)
+            and not is_touched_since(status, known_ns)
+        )
         if is_system and not is_old:
             renewed.append(folder)
         names: Iterable[str] = stamps
@@ -64,12 +69,11 @@ def _differing(
         if now is None:
             is_same = not stamp
         else:
-            times = now.st_mtime_ns, now.st_ctime_ns
-            is_same = stamp == entries.stamp(
-                now.st_mode, now.st_size, *times, now.st_ino
-            )
+            is_same = stamp == entries.stamp(now.st_mode, *stamp_of(now))
             # What has changed since the add is judged when it is read.
-            is_same &= stat.S_ISDIR(now.st_mode) or not 0 < since_ns < now.st_ctime_ns
+            is_same &= stat.S_ISDIR(now.st_mode) or not (
+                since_ns and is_touched_since(now, since_ns)
+            )
         if not is_same:
             yield name
 

@@ -22,6 +22,7 @@ import zlib
 from contextlib import contextmanager, suppress
 from typing import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
+from leoronic.inputs.file_status import is_undisturbed
 from leoronic.inputs.ignore import IgnoreRules
 from leoronic.inputs.privacy import is_private
 from leoronic.inputs.remote_mounts import RemoteMounts
@@ -476,7 +477,7 @@ class FileSource:
             if isinstance(error, PermissionError):
                 raise Denied(FORBIDDEN, path) from None
             status = None
-        if status is not None and indexing.is_version(status, row):
+        if status is not None and is_undisturbed(row.stamp, status):
             source = real
         else:
             kept = self._site.kept.versions(real)

@@ -19,12 +19,12 @@ from operator import attrgetter
 from typing import Collection, Container, Iterable, Iterator, Mapping
 
 from leoronic.inputs.credentials import has_known_name
+from leoronic.inputs.file_status import is_touched_since
 from leoronic.inputs.privacy import Consent, is_private
 from leoronic.inputs.small_files import ignore_rules
 from leoronic.inputs.tree import Tree, directories_above, join, real_path, view_root
 from node.contents import sqlite_files
 from node.contents.filesystem import write_all
-from node.disk import forgets_inodes
 from node.kernel.mounts import mount_sources
 from node.program import ON_PATH
 from node.remembered import Remembered
@@ -119,18 +119,6 @@ def describe(path: str, status: os.stat_result) -> FileRow | None:
     )
 
 
-def is_version(status: os.stat_result, row: FileRow) -> bool:
-    """Return whether a file is still as its entry describes it."""
-    if (
-        not stat.S_ISREG(status.st_mode)
-        or (status.st_size, status.st_mtime_ns) != row[1:3]
-    ):
-        return False
-    if (status.st_ctime_ns, status.st_ino) == row[3:5]:
-        return True
-    return status.st_ctime_ns <= row.changed_ns and forgets_inodes(status.st_dev)
-
-
 def _clamped(time_ns: int) -> int:
     return max(min(time_ns, SIGNED_MAX), -SIGNED_MAX)
 
@@ -153,7 +141,7 @@ def list_folder(
     """
     folder = _outline(path, mounts)
     is_small = len(folder) <= most
-    has_news = 0 < since_ns < os.stat(path).st_ctime_ns
+    has_news = since_ns > 0 and is_touched_since(os.stat(path), since_ns)
     names = [n for n, r in folder.items() if is_small or has_news or r is SOME_LINK]
     prefix = path.rstrip("/") + "/"
     for name in names:

@@ -18,6 +18,7 @@ from functools import lru_cache
 from itertools import accumulate
 from typing import Iterable, Iterator, Sequence, Tuple
 
+from leoronic.inputs.file_status import TICK_NS, stamp_of
 from node.contents.filesystem import create_private, unchanging_pieces
 from node.disk import discard, free_bytes
 from node.view.entries import SIGNED_MAX, FileRow, parse_row, short_hash
@@ -26,7 +27,7 @@ FREE_BYTES_MIN = 512 << 20  # With less, a task that needs the version fails ins
 DAY_S = 86400.0
 NOTES_S = 90 * DAY_S  # how long a job can be resumed with these notes
 REPLACING_NS = 10**9  # for which a file may stay in its place after it was kept
-TICK_NS = 10**7  # by which a file's times may lag behind the clock
+
 
 Span = Tuple[int, int]  # a first and a last time, in ns of this machine's wall clock
 
@@ -59,8 +60,7 @@ class KeptVersions:
         """Keep a file that is about to lose its name (`is_leaving`), or to change."""
         if not stat.S_ISREG(status.st_mode):
             return
-        row = FileRow(status.st_mode, status.st_size, status.st_mtime_ns)
-        row = row._replace(changed_ns=status.st_ctime_ns, inode=status.st_ino)
+        row = FileRow(status.st_mode, *stamp_of(status))
         folder = f"{self._folder}/{_name_of(path)}"
         kept = f"{folder}/{'_'.join(map(str, row[:5]))}"
         with _adding_to(folder), suppress(OSError):

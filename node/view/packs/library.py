@@ -17,11 +17,11 @@ from functools import lru_cache, partial
 from typing import Callable, Iterable, Iterator, Mapping, Sequence
 from weakref import WeakValueDictionary
 
+from leoronic.inputs.file_status import is_undisturbed
 from node.contents.cached_packs import PACK, CachedPacks
 from node.contents.content_store import ContentStore
 from node.software import profile
 from node.view import entries, places
-from node.view.caller import indexing
 from node.view.caller.file_source import FileSource
 from node.view.directory_index import Scope
 from node.view.entries import Denied, FileRow
@@ -260,7 +260,7 @@ def _parts(path: str, row: FileRow, mask: int) -> Iterator[tuple[int, int, bytes
             size = part.bit_length() * PAGE_BYTES
             yield number, part, os.pread(fd, size, number * entries.CHUNK_BYTES)
         status = os.fstat(fd)  # It must be the file that was judged, and unchanged.
-        if not indexing.is_version(status, row) or status.st_dev != row.device:
+        if not is_undisturbed(row.stamp, status) or status.st_dev != row.device:
             raise Denied(entries.CHANGED, path)
     finally:
         os.close(fd)

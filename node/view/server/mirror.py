@@ -17,9 +17,9 @@ from itertools import count, islice, takewhile
 from typing import Callable, Collection, Iterable, Iterator, Mapping, NoReturn, Sequence
 
 from leoronic.inputs.credentials import is_at_or_below
+from leoronic.inputs.file_status import is_undisturbed
 from node.packed_json import OverLimit
 from node.view import chunk_cache, entries, places
-from node.view.caller import indexing
 from node.view.chunk_cache import OWN_COPY, ChunkCache
 from node.view.directory_index import Scope
 from node.view.entries import (
@@ -537,7 +537,7 @@ class Mirror:
                 status = os.fstat(file.fileno())
         except OSError:
             return b""
-        return data if indexing.is_version(status, row) else b""
+        return data if is_undisturbed(row.stamp, status) else b""
 
     def _chunk(self, path: str, row: FileRow, number: int) -> bytes:
         name = f"{entries.version_key(path, row)}.{number}"

@@ -10,6 +10,7 @@ import os
 from contextlib import suppress
 from typing import Mapping
 
+from leoronic.inputs.file_status import has_size_and_time
 from node.contents.content_store import digest_of_all, pieces_of
 from node.contents.manifest import Entry, Manifest
 from node.contents.permissions import with_audience
@@ -55,4 +56,4 @@ def _is_unchanged(entry: Entry, source: str) -> bool:
         status = os.stat(source)
     except OSError:
         return False
-    return (status.st_size, status.st_mtime_ns) == (entry.size, entry.time_ns)
+    return has_size_and_time(status, entry.size, entry.time_ns)

@@ -12,9 +12,10 @@ import stat
 from contextlib import contextmanager, suppress
 from typing import Collection, Container, Iterator, Mapping, Sequence
 
+from leoronic.inputs.file_status import Signature, has_size_and_time
 from node.contents import git_index
 from node.contents.content_store import digest_of_all, pieces_of
-from node.contents.filesystem import Signature, remove_tree, status_of
+from node.contents.filesystem import remove_tree, status_of
 from node.contents.manifest import Entry, InodeFate, Kind, Reach, stat_version
 from node.contents.repositories import is_store
 from node.view.directory_index import DirectoryIndex, Scope
@@ -272,7 +273,7 @@ class OutsideLayer:
             return False
         if git_index.is_index(path):
             return len(set(map(git_index.listing_at, copies))) == 1
-        if (before.st_size, before.st_mtime_ns) != (now.st_size, now.st_mtime_ns):
+        if not has_size_and_time(now, before.st_size, before.st_mtime_ns):
             return False
         return len({digest_of_all(pieces_of(copy)) for copy in copies}) == 1
 

@@ -3,5 +3,5 @@
 call_files, named_paths                the pool's own rules
 small_files, file_choice, tree,        also imported by the node, so they import
 ignore, decoding, privacy,             only each other and the standard library
-credentials
+credentials, file_status
 """

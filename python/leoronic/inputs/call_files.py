@@ -30,6 +30,7 @@ from ..pickling.pickler import is_under
 from ..settings import own_umask
 from . import named_paths
 from .credentials import Credentials
+from .file_status import hides_edits, stamp_of, unsettled_s
 from .ignore import IgnoreRules
 from .named_paths import CHEAP_ENTRIES, named_entries, walk
 from .privacy import Consent, PrivacyFilter, credentials_around, is_private_umask
@@ -38,9 +39,8 @@ from .states import LOGS, status_at
 from .tree import Tree
 
 HELD_BYTES = 128 << 20  # of a view are copied at submit; the rest must not change
-TICK_S = 0.05  # a file changed this recently may change again without a new time stamp
 RESCAN_FACTOR = 10  # in a burst of submits, scanning takes a tenth of the time
-CHEAP_BYTES = 64 << 10  # A mapped file of this size is read again even in a burst.
+CHEAP_BYTES = 64 << 10  # An unsure file of this size is read again even in a burst.
 LONG_BYTES = struct.calcsize("l")
 FS_IOC_GETVERSION = 0x80007601 | LONG_BYTES << 16
 GLOBS = frozenset(["glob", "iglob", "rglob"])
@@ -80,7 +80,7 @@ class FileAtSubmit(NamedTuple):
     modified_ns: int
     signature: tuple[int, ...]  # empty if it cannot be relied on
     inode: tuple[int, bytes] | None = None  # its number and generation, if it has data
-    is_mapped: bool = False  # The script can change it and leave its times alone.
+    is_unsure: bool = False  # A mapping or its disk can hide an edit.
 
     @property
     def version(self) -> str:
@@ -95,7 +95,9 @@ class FileAtSubmit(NamedTuple):
 
 
 def _signature(status: os.stat_result) -> tuple[int, ...]:
-    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
+    """Return a stamp in the order from which stored digests were made."""
+    size, modified_ns, changed_ns, inode = stamp_of(status)
+    return inode, size, modified_ns, changed_ns
 
 
 def _inode_of(descriptor: int) -> tuple[int, bytes]:
@@ -288,7 +290,7 @@ class FileReader:
             view = latest[1]
         else:
             withheld = _withheld(asked_for, privacy) if privacy else set()
-            self._forget_mapped(is_burst)
+            self._forget_unsure(is_burst)
             view = self._read_view(
                 *([p for p in paths if p not in withheld] for paths in (sent, others))
             )
@@ -339,9 +341,9 @@ class FileReader:
         self._trees[top] = found, 0.0 if is_cheap else began + pause
         return True
 
-    def _forget_mapped(self, is_burst: bool) -> None:
+    def _forget_unsure(self, is_burst: bool) -> None:
         self._mapped_inodes.cache_clear()
-        for file in [file for file in self._contents.values() if file.is_mapped]:
+        for file in [file for file in self._contents.values() if file.is_unsure]:
             if not is_burst or len(file.data or b"") <= CHEAP_BYTES:
                 del self._contents[file.path]
 
@@ -385,12 +387,12 @@ class FileReader:
         facts = path, mode, status.st_mtime_ns
         if status.st_size > room:
             return FileAtSubmit(digest_of(repr(signature)), None, *facts, signature)
-        if time.time() < status.st_ctime + TICK_S:
+        if unsettled_s(stamp_of(status).changed_ns):
             signature = ()
         with open(path, "rb") as file:
             data, inode = file.read(), _inode_of(file.fileno())
-        is_mapped = status.st_ino in self._mapped_inodes()
-        return FileAtSubmit(digest_of(data), data, *facts, signature, inode, is_mapped)
+        is_unsure = hides_edits(status) or status.st_ino in self._mapped_inodes()
+        return FileAtSubmit(digest_of(data), data, *facts, signature, inode, is_unsure)
 
 
 def _withheld(paths: Sequence[str], privacy: PrivacyFilter) -> set[str]:

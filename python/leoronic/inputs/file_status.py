@@ -69,6 +69,28 @@ def stamp_of(status: os.stat_result) -> Stamp:
     return Stamp(status.st_size, status.st_mtime_ns, status.st_ctime_ns, status.st_ino)
 
 
+class Signature(NamedTuple):
+    """A stamp with the mode, for copies in which a chmod is a change too."""
+
+    mode: int
+    inode: int
+    size: int
+    modified_ns: int
+    changed_ns: int
+
+
+def signature(status: os.stat_result) -> Signature:
+    """Return the signature of a file's status."""
+    times = status.st_mtime_ns, status.st_ctime_ns
+    return Signature(status.st_mode, status.st_ino, status.st_size, *times)
+
+
+def has_signature(status: os.stat_result, known: Signature) -> bool:
+    """Return whether a status has a signature. Making one would take twice as long."""
+    times = status.st_mtime_ns, status.st_ctime_ns
+    return (status.st_mode, status.st_ino, status.st_size) + times == known
+
+
 # --- comparing ------------------------------------------------------------------------
 
 
@@ -130,12 +152,34 @@ def may_have_grown(known: Stamp, status: os.stat_result) -> bool:
     return status.st_size > known.size and stat.S_ISREG(status.st_mode) and is_same_file
 
 
+def proves_untouched(status: os.stat_result, known: Signature, since_ns: int) -> bool:
+    """Return whether a copy is the *same* as at a time of its disk's clock."""
+    is_settled = known.changed_ns < since_ns and not is_coarse(known.changed_ns)
+    return is_settled and has_signature(status, known) and not hides_edits(status)
+
+
+def is_as_written(path: str, size: int, time_ns: int) -> bool:
+    """Return whether a copy has the size and time that it was given, or a rounding."""
+    try:
+        status = os.lstat(path)
+    except OSError:
+        return False
+    stored_ns = status.st_mtime_ns
+    is_rounded = is_coarse(stored_ns) and abs(stored_ns - time_ns) < COARSEST_NS
+    return has_size_and_time(status, size, stored_ns if is_rounded else time_ns)
+
+
 def is_touched_since(status: os.stat_result, time_ns: int) -> bool:
     """Return whether anything has happened to a file after a time of its disk's clock.
 
     This is for files whose earlier status is unknown. It is no proof of an edit.
     """
     return status.st_ctime_ns > time_ns
+
+
+def is_written_since(status: os.stat_result, time_ns: int) -> bool:
+    """Like `is_touched_since`, but a chmod, a rename or a new link does not count."""
+    return min(status.st_mtime_ns, status.st_ctime_ns) > time_ns
 
 
 # --- disks and their clocks -----------------------------------------------------------
@@ -156,12 +200,6 @@ def has_exact_times(status: os.stat_result) -> bool:
 def is_coarse(time_ns: int) -> bool:
     """Return whether a file's time seems to have been rounded by its disk."""
     return not time_ns % _COARSE_NS
-
-
-def is_rounding_of(stored_ns: int, time_ns: int) -> bool:
-    """Return whether a disk may store one time when it is given another."""
-    difference = abs(stored_ns - time_ns)
-    return not difference or (is_coarse(stored_ns) and difference < COARSEST_NS)
 
 
 def unsettled_s(changed_ns: int) -> float:

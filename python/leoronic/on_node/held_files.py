@@ -11,6 +11,7 @@ import stat
 from contextlib import suppress
 from typing import Callable
 
+from ..inputs.file_status import has_stamp, stamp_of
 from ..inputs.states import LOGS
 from ..messages import NewFile
 
@@ -78,6 +79,6 @@ def _is_followed(path: str, update: NewFile, may_have_writer: bool) -> bool:
 
 def _is_copied_up(path: str) -> bool:
     """Return whether opening a file for writing copies it. Only descriptors follow."""
-    before_ns = os.stat(path).st_ctime_ns
+    before = stamp_of(os.stat(path))
     os.close(os.open(path, os.O_WRONLY))
-    return os.stat(path).st_ctime_ns != before_ns
+    return not has_stamp(os.stat(path), before)

@@ -15,6 +15,7 @@ from typing import Collection, Iterable, Mapping, Sequence
 
 from ..inputs import states
 from ..inputs.call_files import WorkspaceFiles
+from ..inputs.file_status import is_touched_since, is_written_since
 from ..inputs.states import ABSENT, status_at
 from ..messages import Look, Use, Whose
 
@@ -44,18 +45,20 @@ def _is_rerouted(path: str, since_ns: int, home: str) -> bool:
     with suppress(OSError):
         while not states.lies_in(home, path):
             status = os.lstat(path)
-            if status.st_ctime_ns > since_ns:
-                if os.path.islink(path) or status.st_mtime_ns <= since_ns:
+            if is_touched_since(status, since_ns):
+                if os.path.islink(path) or not is_written_since(status, since_ns):
                     return True
             path = os.path.dirname(path)
     return False
 
 
-def _changed_ns(path: str) -> int:
+def _is_touched(path: str, since_ns: int) -> bool:
+    """Return whether anything has happened to a path, or to the file behind it."""
     with suppress(OSError):
-        status = os.lstat(path)
-        return max(status.st_ctime_ns, os.stat(path).st_ctime_ns * os.path.isfile(path))
-    return 0
+        if is_touched_since(os.lstat(path), since_ns):
+            return True
+        return os.path.isfile(path) and is_touched_since(os.stat(path), since_ns)
+    return False
 
 
 def state_here(look: Look, view: WorkspaceFiles) -> str:
@@ -90,15 +93,15 @@ def is_current(look: Look, view: WorkspaceFiles, is_read: bool) -> bool:
         return False
     if look.use is Use.LIST or not (states.is_file(look.state) or os.path.islink(path)):
         return True
-    return _changed_ns(path) <= look.since_ns and not _is_rerouted(
+    return not _is_touched(path, look.since_ns) and not _is_rerouted(
         path, look.since_ns, view.home
     )
 
 
 def is_older(path: str, look: Look) -> bool:
     """Return whether a path existed when the task was added."""
-    times = _changed_ns(path), _changed_ns(os.path.dirname(path))
-    return 0 < min(times) <= look.since_ns
+    both = path, os.path.dirname(path)
+    return os.path.exists(path) and not all(_is_touched(p, look.since_ns) for p in both)
 
 
 def is_incidental(path: str, view: WorkspaceFiles) -> bool:

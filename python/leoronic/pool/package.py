@@ -23,6 +23,7 @@ TOP_MODULES = (
 COMPILED = (
     *("on_node/", "classes", "control", "messages", "modules", "restore", "source"),
     *("__init__", "inputs/states", "inputs/handover", "pickling/process_state"),
+    "inputs/file_status",
 )
 UNCHECKED = b"\1" + bytes(11)  # the header of bytecode that is valid for any source
 

@@ -8,6 +8,7 @@ from collections import Counter, OrderedDict
 
 import pytest
 
+from leoronic.inputs import file_status
 from leoronic.inputs.tree import Tree
 from node.remembered import Remembered, forget_all
 from node.view import places
@@ -69,8 +70,8 @@ class Calls:
 
 @pytest.fixture
 def calls(tmp_path, monkeypatch):
-    for module in added_names, confirming:
-        monkeypatch.setattr(module, "TICK_NS", int(TICK_S * 1e9 / 2))
+    for module, name in (file_status, "TICK_NS"), (confirming, "COARSEST_NS"):
+        monkeypatch.setattr(module, name, int(TICK_S * 1e9 / 2))
     return Calls(tmp_path)
 
 

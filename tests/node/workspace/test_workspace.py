@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from node.contents import filesystem
+from leoronic.inputs import file_status
 from node.contents.content_store import digest_of
 from node.contents.filesystem import OVERFLOW_PREFIX
 from node.contents.manifest import LARGE_BYTES, LARGE_FILES_MAX, Kind
@@ -177,7 +177,7 @@ def test_an_edit_that_keeps_size_and_time_is_found(machine, home, text):
 
 def test_on_a_disk_with_coarse_times_contents_are_compared(machine, home, monkeypatch):
     def coarse(status):
-        return filesystem.signature(status)._replace(changed_ns=10**9)
+        return file_status.signature(status)._replace(changed_ns=10**9)
 
     monkeypatch.setattr(workspaces, "signature", coarse)
     write(home, a="1", b="1")
