@@ -18,6 +18,7 @@ from tests.support.tiers import extra
 from tests.support.versions.releases import (
     SINCE_1_2,
     SINCE_1_3,
+    SINCE_1_5,
     V1_2,
     V1_3,
     newest_in_ci,
@@ -133,7 +134,8 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_re
             if release in (V1_2, V1_3):  # Their manuals had another layout.
                 assert (node.home / "update/previous/docs/files.md").exists()
             scripts = "commands" if release is V1_2 else "commands/programs"
-            assert (node.home / "update/previous" / scripts / "demo").exists()
+            if release not in SINCE_1_5:
+                assert (node.home / "update/previous" / scripts / "demo").exists()
 
         (first.directory / "script.py").write_text(POOL_SCRIPT)
         client = {"PYTHONPATH": str(first.program / "python")}
