@@ -2,7 +2,8 @@
 
 A piece has a block's bytes, and then the rest of the record that the next byte is in.
 Only the bytes near each cut are read, unless a record has a number of lines or a piece
-has a number of records. Then all lines must be counted.
+has a number of records. Then all lines must be counted. A cut is first made between
+lines, and then moved if it lies in a quoted cell or a wrapped sequence.
 """
 
 from __future__ import annotations
@@ -13,6 +14,15 @@ import re
 import shlex
 from typing import Iterator, NamedTuple
 
+from commands.inputs.piece_header import header_mark, header_of
+from commands.inputs.quoted_cells import QuotedCells
+from commands.inputs.sequence_records import (
+    FASTQ,
+    SequenceFormat,
+    sequence_format,
+    skip_line,
+)
+from commands.inputs.table_shape import shape_of
 from commands.port.wording import quoted
 
 # Without --block: enough pieces to keep a few machines busy to the end, each of which
@@ -37,13 +47,15 @@ _WIDE_ENCODINGS = {  # A cut after a newline's first byte would split that chara
     rb"(?:[\t-~]\0){8}": "UTF-16LE",
     rb"(?:\0[\t-~]){8}": "UTF-16BE",
 }
-_FASTQ = re.compile(rb"@.*\n.*\n\+")
-_FASTA = re.compile(rb">.*\n[A-Za-z*-]+\r?\n")
-_QUOTED_CELL = re.compile(rb'(?m)(?:^|[,;\t])(?:"[^"]*")+')
+_FOUR_LINES = re.compile(rb"@.*\n.*\n\+")  # FASTQ that is not wrapped
 
 
 class CutRules(NamedTuple):
-    """The options that say how to cut."""
+    """The options that say how to cut.
+
+    Their text is part of each piece's name, so with another field --resume would repeat
+    the pieces of an earlier release.
+    """
 
     block_bytes: int = 0  # 0: by the file's size
     record_lines: int = 1
@@ -61,7 +73,12 @@ class Cutter:
     """Cuts the first `size` bytes of an open file, which the user calls `name`."""
 
     def __init__(
-        self, file: io.BufferedReader, name: str, size: int, rules: CutRules
+        self,
+        file: io.BufferedReader,
+        name: str,
+        size: int,
+        rules: CutRules,
+        header_lines: int = 0,
     ) -> None:
         self.header_bytes = 0  # known once `pieces` has begun
         self._file = file
@@ -71,6 +88,19 @@ class Cutter:
         self._block_bytes = rules.block_bytes or usual_block(size)
         self._sample = file.read(READ_BYTES)
         self._count = self._lines = 0  # the lines are counted only if records need it
+        self._header_lines = header_lines  # 0: by the rules and the file
+        self._notes: list[str] = []
+        self._shape = shape_of(self._sample)
+        self._cells = QuotedCells(file, self._shape)
+        self._sequences = sequence_format(self._sample)
+        self._is_wrapped = bool(
+            self._sequences and self._sequences.is_wrapped(self._sample)
+        )
+        self._has_cut_a_record = False
+        self._has_records = bool(rules.record_start) or rules.record_lines > 1
+        self._is_table = not (
+            self._has_records or self._sequences or header_mark(self._sample)
+        ) and self._cells.is_table(name, rules.has_header)
 
     def refusal(self) -> str:
         """Return why no task could use its piece, and what to type; or ''."""
@@ -84,7 +114,7 @@ class Cutter:
             if re.match(start, self._sample):
                 remedy = f"iconv -f {encoding} -t UTF-8 {word} >{word}.utf8"
                 return f"{name} is in {encoding}. Convert it first: {remedy}"
-        if self.rules.record_start == "@" and _FASTQ.match(self._sample):
+        if self.rules.record_start == "@" and _FOUR_LINES.match(self._sample):
             return (
                 f"{name} is FASTQ, where a line of qualities may begin with @ too. "
                 "In place of --record-start, write: --record-lines 4"
@@ -96,9 +126,11 @@ class Cutter:
     def pieces(self) -> Iterator[tuple[int, int]]:
         """Yield where each piece starts and stops. A lone header makes an empty one."""
         self._file.seek(0)
-        if self.rules.has_header:
-            self._skip_line()
-        start = self.header_bytes = self._file.tell()
+        if self._header_lines:
+            self._skip_lines(self._header_lines)
+        elif self.rules.has_header:
+            self._skip_header()
+        start = self.header_bytes = min(self._file.tell(), self._size)
         self._lines = 0
         while start < self._size or (start and not self._count):
             stop = self._stop_of(start)
@@ -108,8 +140,73 @@ class Cutter:
             yield start, stop
             start = stop
 
+    def _skip_header(self) -> None:
+        name = quoted(self._name)
+        mark = header_mark(self._sample)
+        header = header_of(self._shape)
+        if mark:
+            self._skip_line()
+            while self._file.peek(1)[:1] == mark:
+                self._skip_line()
+        else:
+            self._skip_lines(header.lines)
+        lines = f"{self._lines:,} lines" if self._lines > 1 else "line"
+        if header.is_unclear and not mark:
+            self._notes.append(
+                f"it is unclear where the header of {name} ends, so every piece begins "
+                f"with only its first {lines}. To repeat N lines, add: --header-lines N"
+            )
+        elif self._lines > 1:
+            self._notes.append(
+                f"every piece begins with the first {lines} of {name}, its header"
+            )
+
     def _stop_of(self, start: int) -> int:
         """Go from the start of a piece to its end, and return that."""
+        stop = self._stop_between_lines(start)
+        if self._is_table:
+            stop = self._stop_between_rows(start, stop)
+        elif self._sequences and self._has_records and not self.header_bytes:
+            stop = self._stop_between_sequences(self._sequences, start, stop)
+        return self._file.seek(min(stop, self._size))
+
+    def _stop_between_rows(self, start: int, stop: int) -> int:
+        is_counted = bool(self.rules.records)
+        at = start if is_counted else self._cells.row_before(start, stop)
+        while stop < self._size:
+            cell = self._cells.next_broken(at, stop)
+            if cell is None:
+                break
+            at = cell.end
+            if is_counted or at > stop:
+                self._file.seek(stop if is_counted else at)
+                self._skip_lines(cell.breaks if is_counted else 1)
+                stop = self._file.tell()
+        return stop
+
+    def _stop_between_sequences(
+        self, form: SequenceFormat, start: int, stop: int
+    ) -> int:
+        rules, file = self.rules, self._file
+        is_whole = stop == self._size or form.skip_record(file)
+        means_one_record = rules.record_lines == form.lines or (
+            form is FASTQ and rules.record_start == "@"
+        )
+        if means_one_record and (self._is_wrapped or not is_whole):
+            file.seek(start)
+            count = 0
+            while form.skip_record(file):
+                count += 1
+                at = file.tell()
+                is_full = not rules.records and at - start > self._block_bytes
+                if is_full or count == rules.records or at >= self._size:
+                    self._is_wrapped |= at != stop
+                    self._lines = 0
+                    return at
+        self._has_cut_a_record |= not is_whole
+        return stop
+
+    def _stop_between_lines(self, start: int) -> int:
         rules = self.rules
         if not rules.records:
             self._skip_to(min(start + self._block_bytes, self._size - 1))
@@ -146,11 +243,11 @@ class Cutter:
 
     def _skip_line(self) -> bool:
         """Go to the start of the next line; return False at the end of the file."""
-        first = data = self._file.readline(READ_BYTES)
-        while data and not data.endswith(b"\n"):
-            data = self._file.readline(READ_BYTES)
-        self._lines += bool(first)
-        return bool(first)
+        if not self._file.peek(1):
+            return False
+        skip_line(self._file)
+        self._lines += 1
+        return True
 
     def _is_at_start(self) -> bool:
         start = os.fsencode(self.rules.record_start)
@@ -158,10 +255,24 @@ class Cutter:
         self._file.seek(-len(found), os.SEEK_CUR)
         return found == start
 
-    def warning(self) -> str:
-        """After `pieces`: return a sign that the rules do not suit the file, or ''."""
+    def messages(self) -> list[str]:
+        """After `pieces`: return what the user should know about them."""
+        return list(filter(None, [*self._notes, self._warning()]))
+
+    def _warning(self) -> str:
+        """Return a sign that the rules do not suit the file, or ''."""
         name = quoted(self._name)
-        rules = self.rules
+        rules, form = self.rules, self._sequences
+        if form and self._has_cut_a_record:
+            return (
+                f"a piece of {name} does not begin with a whole {form.name} record. "
+                f"Check that the file is intact, and cut it with: {form.option}"
+            )
+        if form and self._is_wrapped and rules.record_lines == form.lines:
+            return (
+                f"{name} is wrapped {form.name}, with records of over {form.lines} "
+                "lines. It is cut between whole records"
+            )
         if self._lines % rules.record_lines:
             return (
                 f"the last record of {name} has only {self._lines % rules.record_lines}"
@@ -172,17 +283,9 @@ class Cutter:
             start = rules.record_start
             sign = f" that begins with {start}" if start else ""
             return f"{name} stays one piece, since it has no further line{sign}"
-        if self._count <= 1 or rules.record_start or rules.record_lines > 1:
+        if self._count <= 1 or self._has_records or not form:
             return ""
-        remedy = "To keep its records whole, add:"
-        if _FASTQ.match(self._sample) and (rules.records or 1) % 4:
-            return f"{name} looks like FASTQ. {remedy} --record-lines 4"
-        if _FASTA.match(self._sample):
-            return f"{name} looks like FASTA. {remedy} --record-start '>'"
-        is_table = rules.has_header or self._name.lower().endswith((".csv", ".tsv"))
-        if is_table and any(b"\n" in c for c in _QUOTED_CELL.findall(self._sample)):
-            return (
-                f"{name} has line breaks within quoted cells, so a row may be cut in "
-                "two. Remove them first, or say how rows begin with --record-start"
-            )
-        return ""
+        if form is FASTQ and not self._is_wrapped and not (rules.records or 1) % 4:
+            return ""
+        remedy = f"To keep its records whole, add: {form.option}"
+        return f"{name} looks like {form.name}. {remedy}"

@@ -38,6 +38,7 @@ class PieceRequest(NamedTuple):
     name: str  # as typed
     path: str  # absolute
     rules: CutRules
+    header_lines: int  # 0 unless the user has counted them
     is_dry_run: bool
 
 
@@ -48,20 +49,20 @@ async def pieces_for(call: Call, request: PieceRequest) -> list[File]:
         while isinstance(reply, str):
             call.progress(reply)
             reply = await replies.next()
-    warning, pieces = reply
-    if warning:
-        call.err(warning)
+    messages, pieces = reply
+    for message in messages:
+        call.err(message)
     return [File(request.name, digest, size, 0o600) for digest, size in pieces]
 
 
 def cut_file(site: WorkSite, fields: Json) -> Iterator[Json]:
-    """A remote generator: yield lines of progress, then a warning and the pieces."""
-    name, path, rules, is_dry_run = PieceRequest(*fields)
+    """A remote generator: yield lines of progress, then messages and the pieces."""
+    name, path, rules, header_lines, is_dry_run = PieceRequest(*fields)
     pieces: list[Reference] = []
     try:
         whole = _reference_to_whole(site, real_path(path))
         with open(whole.path, "rb") as file:
-            cutter = Cutter(file, name, whole.size, CutRules(*rules))
+            cutter = Cutter(file, name, whole.size, CutRules(*rules), header_lines)
             yield from _cut(cutter, whole, pieces)
             if not whole.describes(file.fileno(), os.fstat(file.fileno())):
                 raise OSError("it changed while it was read. Wait until it is complete")
@@ -70,7 +71,7 @@ def cut_file(site: WorkSite, fields: Json) -> Iterator[Json]:
         raise UsageError(f"cannot cut {quoted(name)}: {problem}") from None
     if not is_dry_run:
         store_references(site.contents, pieces)
-    yield cutter.warning(), [(piece.digest, piece.content_bytes) for piece in pieces]
+    yield cutter.messages(), [(piece.digest, piece.content_bytes) for piece in pieces]
 
 
 def _reference_to_whole(site: WorkSite, path: str) -> Reference:

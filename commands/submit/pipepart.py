@@ -27,6 +27,7 @@ _EXCLUDED = {
 _ALTERNATIVES = (
     ("--record-lines", "--record-start"),
     ("--header", "--no-header"),
+    ("--header-lines", "--no-header"),
     ("--block", "--max-args"),
 )
 # The node would open its own descriptor, not the shell's.
@@ -54,7 +55,11 @@ async def read_pieces(call: Call, options: Options) -> Values:
             "{} is left as text: the piece is on standard input, and {#} is its number"
         )
     request = PieceRequest(
-        name, call.path(name), _rules(options), "--dry-run" in options
+        name,
+        call.path(name),
+        _rules(options),
+        options.number("--header-lines"),
+        "--dry-run" in options,
     )
     pieces = await pieces_for(call, request)
     return Values(command, fields, [()] * len(pieces), pieces=pieces)
@@ -92,6 +97,8 @@ def _rules(options: Options) -> CutRules:
     if "--record-start" in options and (not start or "\n" in start):
         raise invalid_argument("--record-start", start, "Write how a line begins")
     lines = options.number("--record-lines") or 1
-    return CutRules(
-        block, lines, start, "--header" in options, options.number("--max-args")
-    )
+    if "--header-lines" in options:
+        has_header = options.number("--header-lines") > 0
+    else:
+        has_header = "--header" in options
+    return CutRules(block, lines, start, has_header, options.number("--max-args"))

@@ -95,7 +95,7 @@ def options_of(taker: str) -> list[TaskOption]:
 
 
 START, OUTCOME, ATTEMPT, OTHER = OptionEffect
-V1_0, V1_2, V1_3, V1_5 = (1, 0), (1, 2), (1, 3), (1, 5)
+V1_0, V1_2, V1_3, V1_5, V1_6 = (1, 0), (1, 2), (1, 3), (1, 5), (1, 6)
 
 # fmt: off
 TASK_OPTIONS = (
@@ -249,6 +249,10 @@ TASK_OPTIONS = (
         ("map",), OTHER, V1_5,
     ),
     TaskOption(
+        "--header-lines N", "every piece begins with the file's first N lines",
+        ("map",), OTHER, V1_6, value=Integer(0, 1_000_000_000),
+    ),
+    TaskOption(
         "--csv FILE", "one task for each row, with {column} or {1}, {2}",
         ("map",), OTHER, V1_2,
     ),
@@ -258,7 +262,7 @@ TASK_OPTIONS = (
         ("map",), OTHER, V1_3,
     ),
     TaskOption(
-        "--header", "the first line names the columns, or begins every piece",
+        "--header", "a header names the columns, or begins every piece",
         ("map",), OTHER, V1_3,
     ),
     TaskOption(

@@ -14,6 +14,7 @@ from shlex import quote
 
 import pytest
 
+from commands.adding.option_parser import meaning_of
 from tests.support.clusters.nodes import Member, at_once
 from tests.support.helpers import CHECKOUT, PATIENCE_S
 from tests.support.manual_examples import examples, normal
@@ -129,8 +130,9 @@ def test_abbreviated_options_keep_their_meaning(old, new):
     for (function, word), option in accepted.items():
         if current[function, word] != option:
             rest = "-- x" if function == "leoronic_map" else ""
-            for value in "1", "../x y":
-                line = f"{function} --dry-run %s '{value}' true {rest}"
+            takes_value = meaning_of(function.partition("_")[2], option).metavar
+            for value in ("1", "'../x y'") if takes_value else ("",):
+                line = f"{function} --dry-run %s {value} true {rest}"
                 short, whole = answers(new, [line % word, line % option]).values()
                 assert short == whole, (function, word)
 

@@ -40,17 +40,19 @@ def ann(way, release):
 def test_stored_jobs_read_their_files_and_pieces_and_can_be_resumed(ann):
     files = library(ann.folder)
     resume = "leoronic_map --resume --name over 'md5sum <{}' -- a b c"
+    pieces = "--name pieces --pipepart lines --block 500K --header 'tail -n +2'"
     later = "leoronic_map --no-copy --no-wait --if 'worker:tag go'"
     ann.check(
         f"""seq 200000 >lines; {resume}
         {later} --name files 'md5sum <{{}} >{{}}.sum' -- a b c
-        {later} --name pieces --pipepart lines --block 500K --header 'tail -n +2'"""
+        {later} {pieces}"""
     )
     assert not set(files.values()) & set(stored(ann.node))
     upgrade_machines(*{ann.node, ann.worker})
     ann.worker.call("leoronic_add_tag", "go")
     ann.check("leoronic_wait files pieces; cmp <(leoronic logs pieces) <(seq 2 200000)")
     assert ann.check("cat ?.sum") == sums(*files.values())
+    assert ann.check("leoronic_map --resume " + pieces) == ""
     changed = library(ann.folder, "b")["b"]
     assert ann.check(resume) == sums(changed)
 

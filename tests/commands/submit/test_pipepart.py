@@ -28,6 +28,15 @@ def test_the_pieces_add_up_to_the_file_and_none_is_stored_at_home(caller):
     assert sum(sent) == (0 if caller.way is Way.LOCAL else len(LINES))
 
 
+def test_each_piece_of_a_table_has_its_title_its_names_and_whole_rows(caller):
+    header, rows = "# note\nname,n\n", ["a,1\n", '"b\nc",2\n']
+    (caller.folder / "t.csv").write_text(header + "".join(rows))
+    for option in ("--header", "--header-lines 2"):
+        code, out, err = caller.sh(f"leoronic_map --pipepart t.csv -N 1 {option} cat")
+        assert (code, out) == (0, header + header.join(rows)), err
+        assert ("the first 2 lines" in err) == (option == "--header")
+
+
 @in_ways(Way.PLAIN)
 def test_a_file_that_changes_before_it_is_sent_fails_its_tasks(caller):
     caller.expect_ways()
@@ -94,6 +103,8 @@ def test_files_and_options_that_make_no_task(caller):
         "/proc/cpuinfo cat": "size of",
         "data --block 0 cat": "--block",
         "data -N 2 --block 9 cat": "only one",
+        "data --header-lines x cat": "--header-lines",
+        "data --header-lines 2 --no-header cat": "only one",
         "data --after x cat": "leoronic_wait",
         "data cat ::: a": "no values",
     }.items():
