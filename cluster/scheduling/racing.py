@@ -9,7 +9,8 @@ It starts a second copy of the run that should end last, by forecast.RunTime:
 Without --race the copy is sealed, and gives way to tasks. With it, a copy gets only a
 core that no waiting task could use. working/rival_runs.py decides which run counts.
 
-A run that has done little but wait for files is taken back instead.
+A run that has done little but wait for files is taken back instead, unless a sealed
+copy has shown that its job has effects.
 """
 
 from __future__ import annotations
@@ -157,6 +158,8 @@ class Races:
                 continue
             forecast = context.end_times.forecast(record, now)
             if not forecast or context.groups.waiting(record):
+                continue
+            if forecast.history.has_breach:  # The run may have had that effect already.
                 continue
             left_s = forecast.left_s(worker, run_key) - GAIN_S
             for other in (w for w in workers if w is not worker):

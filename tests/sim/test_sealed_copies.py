@@ -190,6 +190,19 @@ def test_after_a_breach_the_job_gets_no_more_copies():
     assert len(copies(world)) == 1
 
 
+@pytest.mark.parametrize("names", ["b", "x", "bc"])
+def test_after_a_breach_no_run_of_the_job_is_taken_back(names):
+    """The runs report that they wait for files, but may have had their effects."""
+    world = misjudged(**dict.fromkeys(names, 20))
+    late_task(world, "3 0 posts", len(names))
+    assert world.until(lambda: any("breach" in run.detail for run in copies(world)), 9)
+    for name in names:
+        runs = [*world.machines[name].process.runs]
+        world.offer(name, waits=dict.fromkeys(runs, 5.0), fetching=runs)
+    finish(world, 200)
+    assert sorted(begun(world)) == ["a", *names]
+
+
 def test_a_copy_gives_way_to_a_task_and_starts_again_after_it():
     world = misjudged(b=10)
     key = late_task(world)
