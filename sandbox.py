@@ -10,6 +10,7 @@ and judge. node/runs/ explains those steps, and has the ways in which a run gets
 files. They use the parts in node/running/:
 
     disks            says whether the disks work and how much room there is
+    storage_guard    notices if the disk fills up during a run
     supervisor       starts, stops, pauses and measures the task's processes
     output_capture   captures what the task prints
 
@@ -132,17 +133,14 @@ class Sandbox:
         self.disks = DiskWatch(
             loop, config.directory, self._folder, store, self._on_trouble
         )
-        self._storage_guard: StorageGuard | None = None
-        if has_little_storage(executor.offer):
-            self._storage_guard = StorageGuard(
-                loop, config.directory, lambda: bool(self.runs)
-            )
+        self._storage_guard = StorageGuard(loop, config.directory)
         self._judge = Judge(
             loop,
             executor.killed,
             self.program_detector,
             self.disks,
             self._storage_guard,
+            has_little_storage(executor.offer),
         )
         self._finder = loop.thread()
         self._writer = loop.thread()
@@ -356,6 +354,9 @@ class Sandbox:
         """Lead a batch from its inputs to its ends."""
         slots: list[Slot] = []
         self.runs[batch.run.key] = batch
+        if len(self._ranges) > 1:
+            for each in self.runs.values():
+                each.room.is_shared = True
         try:
             task = await self._prepare(batch, slots)
             execution = self._start(batch, task, slots[0])
@@ -367,6 +368,7 @@ class Sandbox:
             refusal = describe(error) or "it was stopped"
         finally:
             del self.runs[batch.run.key]
+            self._storage_guard.end(batch.room)
             batch.run.capture.close()
             self.program_detector.release(batch.watch)
             if batch.execution is not None:
@@ -450,6 +452,8 @@ class Sandbox:
         task = task._replace(
             variables=variables, followers=task.followers[: len(followers)]
         )
+        if needs.has_workspace:
+            self._guard_room(batch)
         own = list(map(_variables_of, (run, *followers)))
         if followers:
             slot.launch_batch(task, own, run.capture.is_merged)
@@ -461,11 +465,17 @@ class Sandbox:
         fetched_s = batch.way.fetching_s()
         batch.execution.fetching_s = lambda: batch.way.fetching_s() - fetched_s
         self._set_memory_rules(batch.execution, run.record)
-        if self._storage_guard is not None:
-            self._storage_guard.look()
         if needs.has_workspace:  # Its files are collected as soon as it is gone.
             batch.execution.linger_s = LINGER_S
         return batch.execution
+
+    def _guard_room(self, batch: RunBatch) -> None:
+        """Sample the free space. The task may be quicker than the first sample."""
+        latest = self.disks.latest
+        needs = batch.run.record.needs
+        inputs = needs.disk - needs.storage  # The inspection may have preceded them.
+        batch.room.bytes.most = max(latest.free_disk - latest.reclaimable - inputs, 0)
+        self._storage_guard.begin(batch.room)
 
     def _set_memory_rules(self, execution: Execution, record: Record) -> None:
         """Set when a task counts as out of memory, and whether it may use swap space.

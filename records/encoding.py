@@ -135,6 +135,7 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "covered": flag,
     "whole": many(DIGEST, FILES_MAX),
     "build": shared(_message),
+    "nospace": flag,
     "lack": _message,
     "void": _message,
     "missed": parse_path,
@@ -142,6 +143,9 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "awaits": matching("files|programs"),
     "sign": _message,
     "blame": _message,
+    "filled": _message,
+    "room": NUMBER,
+    "crowded": flag,
 }
 FIELDS: dict[str, tuple[str, Parser[object]]] = {  # JSON name -> attribute of Record
     "k": ("key", _key),

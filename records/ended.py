@@ -14,7 +14,6 @@ from records.record import NO_CONTENT, Content, Run
 HANDED_BACK = "handed back"
 DELETED = "deleted"  # Unlike other runs that are stopped, it ends and keeps its files.
 LEASE_ENDED = "the allocation ended"  # the cause when a borrowed node must leave
-CROWDED = "stored files had taken the disk space that it needed"  # why it is requeued
 TAKEN_BACK = "it was waiting for files, and an idle machine is sooner"
 OUTRUN = "a second copy has finished first"
 OUT_OF_MEMORY = "out of memory"
@@ -25,6 +24,7 @@ HALTED = "cancelled by --halt"  # `given_up` of a task that is also deleted
 HOME_IS_GONE = "the directory has been moved or removed"  # ends a delivery's error
 
 
+OUT_OF_ROOM = "it has run out of room for files"
 INPUT_CHANGED = "{} has changed or gone since the task was added"
 RESULT_CHANGED = "{} has changed or gone since its delivery, and no copy was kept"
 
@@ -34,7 +34,6 @@ class CauseKind(Enum):
 
     HANDED_BACK = auto()
     LEASE_ENDED = auto()
-    CROWDED = auto()
     TAKEN_BACK = auto()
     OUT_OF_MEMORY = auto()
     TOO_OLD = auto()
@@ -47,7 +46,6 @@ class CauseKind(Enum):
 _BEGINNINGS = {
     HANDED_BACK: CauseKind.HANDED_BACK,
     LEASE_ENDED: CauseKind.LEASE_ENDED,
-    CROWDED: CauseKind.CROWDED,
     TAKEN_BACK: CauseKind.TAKEN_BACK,
     OUT_OF_MEMORY: CauseKind.OUT_OF_MEMORY,
     TOO_OLD: CauseKind.TOO_OLD,
@@ -89,7 +87,7 @@ class Lack(Enum):
     NO_VIEW = auto()  # something that cannot be done in a view
     SERVER = auto()  # the view's server, which has ended
     VERSION = auto()  # a file as it was at the add; no further run could have it
-    ROOM = auto()  # room for its files, on a node with little storage
+    ROOM = auto()  # room for its files
     EFFECT = auto()  # an effect outside its results, which a sealed copy must not have
     # Only a pool's monitor notices these.
     SHARING = auto()  # the very file that other calls change too
@@ -102,6 +100,9 @@ class Void(NamedTuple):
 
     kind: Lack
     what: str  # a program or a file; for the other kinds, a whole clause
+    # Only for Lack.ROOM; see Evidence.
+    room: int = 0
+    is_crowded: bool = False
 
 
 class MadeTrace(NamedTuple):
@@ -133,6 +134,7 @@ class Ended(NamedTuple):
     covered: bool | None = None
     whole: tuple[str, ...] | None = None
     build: str | None = None
+    nospace: bool | None = None
     # For verdicts.py, which decides what they mean.
     void: Void | None = None
     difference: str = ""  # of this machine's software, which may explain a failure

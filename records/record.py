@@ -18,6 +18,7 @@ SHOWN_CHARS = 16  # the longest generated id
 # range is late; see cluster/scheduling/ranges.py.
 RANGE_S, LATE = 0.25, 2
 LOSSES_ALONE = 2  # after this many lost attempts a task gets a node to itself
+CROWDED_ALONE = 2  # and so it does after this many runs that others left no disk space
 SMALL_BYTES = 65536  # a content up to this size is copied to every comrade at once
 
 
@@ -137,6 +138,7 @@ class Detail(TypedDict, total=False):
     covered: bool  # the trace of its grant has all that its view has served
     whole: tuple[str, ...]  # digests of inputs that it read in parts, but almost fully
     build: str  # a program whose build on its worker differed from the submitter's
+    nospace: bool  # it has printed that a disk was full, and nothing else shows that
     # The remaining fields are described in Evidence, and are read through it.
     lack: str
     void: str
@@ -145,6 +147,9 @@ class Detail(TypedDict, total=False):
     awaits: str
     sign: str
     blame: str
+    filled: str
+    room: int
+    crowded: bool
 
 
 def is_untrusted(detail: Detail) -> bool:
@@ -165,6 +170,9 @@ class Evidence(NamedTuple):
     awaits: str = ""  # FILES or PROGRAMS, if it needed those of the absent submitter
     sign: str = ""  # what is different about its machine, and may have made it fail
     blame: str = ""  # what the job is to avoid: a node's lasting id, a system, or a way
+    filled: str = ""  # the lasting id of its node, if the disk there has filled up
+    room: int = 0  # the free bytes that were too few; 0 if inodes or a quota ran out
+    crowded: bool = False  # other runs or stored files had taken a part of that disk
 
     @property
     def reason(self) -> str:
@@ -288,6 +296,8 @@ class Restrictions(NamedTuple):
     is_beyond_trace: bool = False  # a run needed more than the job's trace
     awaits: frozenset[str] = frozenset()  # FILES or PROGRAMS of the absent submitter
     is_released: bool = False  # it need not wait for its submitter's programs
+    filled: frozenset[str] = frozenset()  # the nodes whose disks it has filled alone
+    room: int = 0  # free bytes that are too few for it
 
 
 UNRESTRICTED = Restrictions()
@@ -508,9 +518,22 @@ class Record:
         """Return whether it has been handed back for that reason."""
         return bool(self.runs) and any(["oom" in r.detail for r in self.runs.values()])
 
+    def shortages(self) -> list[Evidence]:
+        """Return the evidence of its runs during which a disk has filled up."""
+        return [run.evidence for run in self.runs.values() if "filled" in run.detail]
+
+    def needs_whole_disk(self) -> bool:
+        """Return whether others have left it no room at home, or repeatedly."""
+        nodes = [each.filled for each in self.shortages() if each.crowded]
+        submitter = self.needs.submitter
+        is_at_home = submitter is not None and submitter.node in nodes
+        return is_at_home or len(nodes) >= CROWDED_ALONE
+
     def is_alone(self) -> bool:
         """Return whether it gets a node to itself: on request, or after trouble."""
         if not self.needs.concurrency or self.has_run_out_of_memory():
+            return True
+        if self.runs and self.needs_whole_disk():
             return True
         if len(self.runs) < LOSSES_ALONE:
             return False

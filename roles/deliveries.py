@@ -184,6 +184,7 @@ class ResultDeliveries:
         submitter = record.needs.submitter
         traces = self._core().scheduler.traces
         is_in_view = way_of(run.detail).has_callers_programs
+        has_inputs = is_in_view or workspace is None or not workspace.withheld
         origin = Origin(
             run=run_key,
             task=record.root,
@@ -194,7 +195,7 @@ class ResultDeliveries:
             after=self._core().handed_on(record).roots,
             added_ns=int(record.added * 1e9),
             succeeded=run.is_good,
-            had_everything=is_in_view or workspace is None or not workspace.withheld,
+            had_everything=has_inputs and "nospace" not in run.detail,
             mirror=workspace is not None and workspace.mirror,
             is_untrusted=run.is_untrusted,
             may_write_outside=may_write_outside(run),

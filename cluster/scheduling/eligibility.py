@@ -202,6 +202,13 @@ def disk_needed(pairing: Pairing) -> int:
     return pairing.disk + sum([f.size for f in absent if is_in_place(f.digest)])
 
 
+def _has_no_more_room(pairing: Pairing) -> bool:
+    """Return whether a worker is no better than one whose disk a task has filled."""
+    if pairing.worker.lasting_id in pairing.restrictions.filled:
+        return True
+    return pairing.worker.free_disk - pairing.disk <= pairing.restrictions.room
+
+
 def _lacks_unlisted(pairing: Pairing) -> bool:
     if not pairing.worker.is_trusted:
         return True
@@ -336,6 +343,11 @@ RESOURCES = Rule(
     _lacking_units,
     for_borrow="with --needs",
 )
+MORE_ROOM = Rule(
+    lambda p: p.restrictions.filled and _has_no_more_room(p),
+    "the task has run out of room on a disk with as much free space",
+    covers_group=lambda p: p.worker.lasting_id in p.restrictions.filled,
+)
 HARDWARE = (
     CONDITIONS,
     RESOURCES,
@@ -358,6 +370,7 @@ HARDWARE = (
         for_borrow="with a timeout that does not fit into --time",
     ),
     *SIZE.values(),
+    MORE_ROOM,
 )
 UNSEEN_FILES = Rule(unseen_files, unseen_files, covers_group=_is_way_settled)
 OTHER_PROGRAMS = Rule(other_programs, other_programs, covers_group=_never)

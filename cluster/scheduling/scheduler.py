@@ -51,7 +51,6 @@ from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.spare_room import SpareRoom
 from cluster.scheduling.speeds import Speeds
 from cluster.scheduling.waiting_groups import OwnerGroups, WaitingGroup, job_for_turns
-from records.ended import CauseKind, was_returned
 from records.keys import run_order
 from records.record import (
     LIVING,
@@ -383,18 +382,23 @@ class Scheduler(Backlog):
         return now < self.passed.setdefault(record.key, now) + PATIENCE_S
 
     def _failed_on(self, record: Record) -> set[str]:
-        """Return the workers on which a task, or an earlier try of it, has failed."""
+        """Return the workers on which a task, or an earlier try of it, has failed.
+
+        If it has run out of disk space, those that have no more count too.
+        """
         tries = [record]
         if record.origin:
             keys = self.tries_of([record.origin])
             tries = list(filter(None, map(self.queue.records.get, keys)))
         runs = chain.from_iterable(one.runs.values() for one in tries)
-        return {
-            run.worker
-            for run in runs
-            if (run.phase is Phase.ENDED and not (run.is_good or run.is_suspect))
-            or was_returned(run, CauseKind.CROWDED)
-        }
+        ended = (run for run in runs if run.phase is Phase.ENDED)
+        failed = {run.worker for run in ended if not (run.is_good or run.is_suspect)}
+        return failed.union(
+            worker.writer
+            for shortage in record.shortages()
+            for worker in self.workers.values()
+            if worker.lasting_id == shortage.filled or worker.free_disk <= shortage.room
+        )
 
     def is_failing(self, worker: Worker, record: Record | None = None) -> bool:
         """Return whether a worker keeps failing a job that succeeds elsewhere.

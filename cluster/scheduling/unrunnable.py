@@ -1,8 +1,9 @@
 """Ending the tasks that wait for a machine which does not exist. Pure (D6).
 
 The leader does this. It upholds a suspect failure that will not be checked, and gives
-up on a task if every machine that it may use lacks its programs, or the view that it
-needs. A task that only the submitter's machine can run is not such a case: it waits.
+up on a task if every machine that it may use lacks its programs, the view that it
+needs, or room for its files. A task that only the submitter's machine can run is not
+such a case: it waits.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from cluster.scheduling.eligibility import (
     CONDITIONS,
     FIT,
     HARDWARE,
+    MORE_ROOM,
     SOFTWARE,
     UNSEEN_FILES,
 )
@@ -106,8 +108,9 @@ class UnrunnableTasks:
             if self._owner.is_due(since + REPORT_S):
                 for record in list(islice(group.upcoming(), SCAN)):
                     # Each task's own cause may name another path.
-                    own = self._why_unrunnable(record) or cause
-                    scheduler.queue.change(record.key, "given_up", own)
+                    own = self._why_unrunnable(record)
+                    if own or not shape.restrictions.filled:  # Their sizes may differ.
+                        scheduler.queue.change(record.key, "given_up", own or cause)
                 self._review_at = now
                 self._owner.turn_by(now)
 
@@ -117,6 +120,9 @@ class UnrunnableTasks:
         resort = next((p for p in pairings if p.is_at_home), None)
         if resort is None or resort.restrictions.check is not Checking.NONE:
             return ""
+        if resort.restrictions.filled and not any(map(_may_have_room, pairings)):
+            void = record.shortages()[-1].void
+            return _shortened(f"{void}, and no machine has more")
         # Without a void run, a machine with the foreign program may still join.
         if resort.passes((*HARDWARE, UNSEEN_FILES)) and not resort.restrictions.avoided:
             return ""
@@ -127,9 +133,9 @@ class UnrunnableTasks:
         if self._may_be_away(record):
             return ""
         each = (f"{name}: {reasons[name]}" for name in sorted(reasons)[:NAMED_MAX])
-        cause = NO_MACHINE + "; ".join([*self._limit_of_views(record), *each])
-        cut = cause.encode("utf-8", "replace")[:GIVEN_UP_BYTES_MAX]
-        return cut.decode("utf-8", "ignore")
+        return _shortened(
+            NO_MACHINE + "; ".join([*self._limit_of_views(record), *each])
+        )
 
     def _limit_of_views(self, record: Record) -> list[str]:
         findings = self._scheduler.verdicts.findings(record)
@@ -153,3 +159,21 @@ class UnrunnableTasks:
         scheduler = self._scheduler
         now = self._owner.now
         return [Pairing(scheduler, w, record, now) for w in scheduler.workers.values()]
+
+
+def _may_have_room(pairing: Pairing) -> bool:
+    """Return whether a task that has filled a disk should wait for a worker."""
+    worker = pairing.worker
+    if worker.lasting_id in pairing.restrictions.filled:
+        return False
+    if (worker.draining or worker.stuck) and not pairing.is_at_home:
+        return False
+    # The other tasks of its job will give their space back.
+    job = pairing.record.label
+    is_freeing = bool(job) and any(task.label == job for task in worker.runs.values())
+    return pairing.passes(r for r in FIT if not (is_freeing and r is MORE_ROOM))
+
+
+def _shortened(cause: str) -> str:
+    cut = cause.encode("utf-8", "replace")[:GIVEN_UP_BYTES_MAX]
+    return cut.decode("utf-8", "ignore")

@@ -9,7 +9,7 @@ back, and runs again in a way that cannot fail for the same reason:
     the caller's machine  the task waits for it, unless it can do without a view
     a withheld file, or a change outside the directory    the job runs only there
     what no view can do   the job avoids that machine's views; after the caller's, all
-    room for its files    that machine, whose storage is small, refuses it for a while
+    room for its files    the task goes where there is more, or gets a machine to itself
 
 fallbacks.py decides whether a task can do without a view.
 
@@ -61,6 +61,7 @@ QUICK_S = 10.0  # a program that does not suit a machine fails sooner than this
 ILLEGAL_INSTRUCTION = 128 + 4  # a shell's exit code after SIGILL
 NOT_FOUND = 127  # a shell's exit code for a missing program
 DOUBTS_MAX = 3  # a blame is avoided for now after so many unchecked failures
+ROOM_BITS = 5  # A size is rounded up to so many digits, so that tasks share groups.
 
 
 # Besides a node's lasting id and a system, these values can be blamed.
@@ -158,7 +159,7 @@ def _verdict_on_processor(
 def _verdict_on_void(
     void: Void, submitter: Submitter, machine: str, grant: Detail
 ) -> RunDecision:
-    kind, what = void
+    kind, what, *_ = void
     if kind in (Lack.PROGRAM, Lack.PATH):
         evidence = Evidence(lack=what, blame=_blame_for(kind, machine))
         if submitter.may_repeat or kind is Lack.PATH:
@@ -174,7 +175,12 @@ def _verdict_on_void(
     elif kind in (Lack.HOME, Lack.NO_VIEW):
         blame = _blame_for(kind, machine, is_at_home=machine == submitter.node)
         evidence = Evidence(void=what, blame=blame)
+    elif kind is Lack.ROOM:
+        unit = 1 << max(void.room.bit_length() - ROOM_BITS, 0)
+        room = -(-void.room // unit) * unit
+        evidence = evidence._replace(filled=machine, room=room, crowded=void.is_crowded)
     is_stranded = kind is Lack.ROOM and submitter.is_for_one_machine
+    is_stranded &= not void.is_crowded
     if kind is Lack.VERSION or is_stranded or not submitter.may_repeat:
         return RunDecision(Evidence(void=evidence.void), cause=evidence.void)
     return RunDecision(evidence, is_repeated=True)
@@ -363,6 +369,11 @@ class Verdicts:
             if evidence.awaits:
                 awaits = restrictions.awaits | {evidence.awaits}
                 restrictions = restrictions._replace(awaits=awaits)
+            if evidence.filled and not evidence.crowded:
+                restrictions = restrictions._replace(
+                    filled=restrictions.filled | {evidence.filled},
+                    room=max(restrictions.room, evidence.room),
+                )
         return (
             restrictions._replace(is_released=True) if record.released else restrictions
         )

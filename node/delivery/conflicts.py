@@ -40,7 +40,7 @@ class Origin(NamedTuple):
     after: Sequence[str]  # the tasks that it ran after, by their first tries
     added_ns: int  # when the task was added, by the clock of the machine at home
     succeeded: bool
-    had_everything: bool  # nothing that its command names was withheld
+    had_everything: bool  # nothing that it names was withheld, and no disk seems full
     mirror: bool  # --mirror: what the task removed is removed at home too
     umask: int = USUAL_UMASK  # the caller's
     is_untrusted: bool = False  # the worker is not one of the user's machines

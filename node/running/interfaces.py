@@ -107,6 +107,8 @@ class FinishedRun(NamedTuple):
     may_lack_a_rename: bool = False  # because a signal has interrupted one
     is_last: bool = True  # of its batch; its writes are still where it made them
     folder: str = ""  # otherwise: where they are in the scratch directory, if any
+    # About the free bytes at its end. If it has freed that many, the disk was full.
+    now_free: Container[int] = ()
 
 
 class CollectedRun(NamedTuple):

@@ -1,49 +1,154 @@
-"""Notices when a node's small storage fills up during a run (D20).
+"""Notices when the disk of the workspaces fills up during a run (D17, D20).
 
-That storage is far smaller than the caller's disk, and an exit code does not tell: in
-`sort big | head`, sort gives up and removes its temporary files, and the line succeeds.
-The kernel keeps no count of refused writes, so the free space has to be sampled.
+An exit code does not tell: `convert a >b; mv b a` succeeds with half of b, and in
+`sort big | head`, sort gives up and removes its temporary files. The kernel keeps no
+count of refused writes, so the free space is sampled, more often when there is little.
+A user's quota does not show in the free space, so a trial write follows each run.
+
+The disk may hang, so it is touched only in threads.
 """
 
 from __future__ import annotations
 
+import errno
 import os
+import sys
+import threading
 from contextlib import suppress
-from typing import Callable
 
+from node.contents.filesystem import PART_PREFIX
+from node.disk import discard
 from node.futures import NEVER
 from node.loop import Loop, clock
-from node.running.memory_guard import FILL_BYTES_S, LOOK_MOST_S
 
-FULL_BYTES = 10 << 20  # With less free, a write may have failed between two looks.
-FULL_INODES = 100
+# With less than this free, a write may have failed between two samples.
+FULL_BYTES, FULL_INODES = 10 << 20, 100
+FULL_SHARE = 8  # On a tiny disk, the limit is rather an eighth of what was free.
+FILL_BYTES_S, FILL_INODES_S = 4e9, 2e5  # how fast tasks may use up a disk
+LOOK_LEAST_S, LOOK_MOST_S = 0.002, 10.0
+REMOVAL_S = 1.0  # A large workspace is removed only after its run has ended.
+TRIAL_BYTES = 4096  # one block
+LARGE_TRIAL_BYTES = 4 << 20  # after an error message; a refused write may leave a rest
+
+
+class Extremes:
+    """How much of something, bytes or inodes, was free during a batch."""
+
+    def __init__(self, full: int) -> None:
+        self.last = self.least = sys.maxsize
+        self.most = 0
+        self._full = full
+
+    def note(self, free: int) -> None:
+        """Take in a sample."""
+        self.last = free
+        self.least = min(self.least, free)
+        self.most = max(self.most, free)
+
+    @property
+    def limit(self) -> int:
+        """The amount at which the disk counts as full."""
+        return min(self._full, self.most // FULL_SHARE)
+
+    def ran_out(self, has_said: bool) -> bool:
+        """Return whether it was used up. If a run `has_said` so, less proves it."""
+        return self.least <= (self.most // 2 if has_said else self.limit)
+
+
+class RoomLog:
+    """What is known about the room that one batch has had."""
+
+    def __init__(self) -> None:
+        self.bytes = Extremes(FULL_BYTES)
+        self.inodes = Extremes(FULL_INODES)
+        self.refusal = 0  # the error number with which a trial write has failed
+        self.is_shared = False  # Other runs have had files on the disk meanwhile.
+
+    def was_full(self, has_said: bool) -> bool:
+        """Return whether the disk has been full. `has_said`: a run has printed that."""
+        return self._lacked_other(has_said) or self.bytes.ran_out(has_said)
+
+    def bytes_too_few(self, has_said: bool) -> int:
+        """Return free space that has proved too little; 0 if something else ran out."""
+        is_other = self._lacked_other(has_said) and not self.bytes.ran_out(False)
+        return 0 if is_other else self.bytes.most
+
+    def _lacked_other(self, has_said: bool) -> bool:
+        return bool(self.refusal) or self.inodes.ran_out(has_said)
+
+    @property
+    def now_free(self) -> range:
+        """About the bytes that are free at the end."""
+        last = self.bytes.last
+        return range(max(last - self.bytes.limit, 1), last + self.bytes.limit)
 
 
 class StorageGuard:
-    """Samples the free space while tasks run, and more often when there is little.
+    """Keeps the RoomLogs of the batches that run in workspaces within a folder."""
 
-    The storage is in memory and cannot hang, so this needs no thread.
-    """
-
-    def __init__(self, loop: Loop, folder: str, is_busy: Callable[[], bool]) -> None:
-        self._loop = loop
+    def __init__(self, loop: Loop, folder: str) -> None:
         self._folder = folder
-        self._is_busy = is_busy
-        self._full_at = -NEVER
+        self._trial = f"{folder}/{PART_PREFIX}00"
+        self._logs: tuple[RoomLog, ...] = ()  # It is replaced, since threads read it.
+        self._changed = threading.Event()
+        self._noting = threading.Lock()
+        self._sampler = loop.thread()
+        self._examiner = loop.thread()
+        self._is_started = False
+        self._full_at = -NEVER  # when a batch last ended with a full disk
 
-    def look(self) -> None:
-        """Look now, and again for as long as any task runs."""
-        with suppress(OSError):  # DiskWatch reports a missing folder.
+    def begin(self, log: RoomLog) -> None:
+        """Start sampling for a batch that is about to start. Raises OSError."""
+        if not self._is_started:  # Later, tasks may use up all processes.
+            try:
+                self._examiner.do(bool)
+                self._sampler.do(self._keep_sampling)
+            except RuntimeError:
+                raise OSError("no thread can be started") from None
+            self._is_started = True
+        log.is_shared |= clock() < self._full_at + REMOVAL_S
+        self._logs += (log,)
+        self._changed.set()
+
+    def end(self, log: RoomLog) -> None:
+        """Stop sampling for a batch."""
+        self._logs = tuple(each for each in self._logs if each is not log)
+
+    async def examine(self, log: RoomLog, has_said: bool) -> None:
+        """Bring a log up to date after some of its runs, before their files go."""
+        size = LARGE_TRIAL_BYTES if has_said else TRIAL_BYTES
+        await self._examiner.submit(self._examine, log, size)
+        if log.was_full(has_said):
+            self._full_at = clock()
+
+    def _examine(self, log: RoomLog, trial_bytes: int) -> None:
+        self._sample((log,))
+        try:
+            with open(self._trial, "wb") as file:
+                file.write(bytes(min(trial_bytes, log.bytes.last // FULL_SHARE)))
+        except OSError as error:
+            if error.errno in (errno.ENOSPC, errno.EDQUOT):
+                log.refusal = error.errno
+        with suppress(OSError):
+            discard(self._trial)
+
+    def _keep_sampling(self) -> None:
+        while True:
+            self._changed.clear()
+            logs = self._logs
+            self._changed.wait(self._sample(logs) if logs else None)
+
+    def _sample(self, logs: tuple[RoomLog, ...]) -> float:
+        """Note what is free; return for how long that cannot be used up."""
+        wait_s = LOOK_MOST_S
+        with self._noting, suppress(OSError):  # DiskWatch reports a missing folder.
             disk = os.statvfs(self._folder)
             free = disk.f_bavail * disk.f_frsize
-            if free < FULL_BYTES or disk.f_favail < min(FULL_INODES, disk.f_files):
-                self._full_at = clock()
-            if self._is_busy():
-                wait_s = min(max(free / 2, FULL_BYTES) / FILL_BYTES_S, LOOK_MOST_S)
-                self._loop.timers[self.look] = clock() + wait_s
-
-    def was_full(self, seconds: float) -> bool:
-        """Return whether the storage has been full within so many seconds."""
-        since = clock() - seconds
-        self.look()
-        return self._full_at >= since
+            for log in logs:
+                if disk.f_blocks:  # Some file systems do not count one or the other.
+                    log.bytes.note(free)
+                    wait_s = min(wait_s, free / FILL_BYTES_S)
+                if disk.f_files:
+                    log.inodes.note(disk.f_favail)
+                    wait_s = min(wait_s, disk.f_favail / FILL_INODES_S)
+        return max(wait_s, LOOK_LEAST_S)

@@ -95,10 +95,8 @@ class DummyWay:
     def _on_denied(self, why: str, path: str) -> None:
         scope = self._job.index.scope
         is_unsent = self._is_unsent_result
-        kind, what = void_by_denial(
-            why, path, self._record, scope, is_unsent, Way.PLAIN
-        )
-        self._recorder.note(what, kind)
+        void = void_by_denial(why, path, self._record, scope, is_unsent, Way.PLAIN)
+        self._recorder.note(void.what, void.kind)
 
     async def _fetch_missed(self, job: KnownJob) -> None:
         own = [path for path in misses_of(self._record) if path != EARLIER_RESULTS]
@@ -197,7 +195,7 @@ class DummyWay:
         self._unwatch()
         used, collected = await self._directory.finish(partial(self._capture, *runs))
         self._on_used(used)
-        return [collected._replace(void=self._recorder.void)]
+        return [collected._replace(void=self._recorder.void or collected.void)]
 
     def _capture(self, run: FinishedRun) -> tuple[str, CollectedRun]:
         directory = self._directory

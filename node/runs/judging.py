@@ -6,11 +6,12 @@ This gathers the evidence. cluster/scheduling/verdicts.py decides what it means.
 from __future__ import annotations
 
 import errno
+import os
 import time
 from typing import Sequence
 
 from node.loop import Loop
-from node.running.disks import FRESH_S, NO_SPACE, DiskWatch, describe
+from node.running.disks import FRESH_S, FULL, NO_SPACE, DiskWatch, describe
 from node.running.execution import Execution
 from node.running.interfaces import UNMOUNTED, CollectedRun, FinishedRun
 from node.running.slots import QuickEnd
@@ -19,7 +20,7 @@ from node.runs.local_runs import LocalRun, RunBatch
 from node.software.missing_programs import MissingProgramDetector
 from node.software.old_processor import refusal_in
 from records.compat import NamedTuple
-from records.ended import CROWDED, DELETED, CauseKind, Ended, Lack, Void, was_returned
+from records.ended import DELETED, OUT_OF_ROOM, Ended, Lack, Void
 from records.record import NO_CONTENT, Content, Record
 from records.units import format_size
 
@@ -29,7 +30,6 @@ LEFT_RUNNING = (
     "To wait for them, write: set -o pipefail; ( COMMAND ) 9>&1 | cat"
 )
 PARENT_LOST = "the parent process of its range has ended"
-NO_ROOM = "it has run out of room for files, on a machine without a disk"
 
 
 class EndingRun(NamedTuple):
@@ -43,8 +43,8 @@ class EndingRun(NamedTuple):
 class Judge:
     """Turns the finished runs of one node into Ended messages for the leader.
 
-    `killed` has the runs that are requeued instead of failing, and why. Only a
-    node with little storage has a `guard`.
+    `killed` has the runs that are requeued instead of failing, and why. A node with
+    little storage believes a run that says that the disk was full.
     """
 
     def __init__(
@@ -53,12 +53,14 @@ class Judge:
         killed: dict[str, str],
         program_detector: MissingProgramDetector,
         disks: DiskWatch,
-        guard: StorageGuard | None,
+        guard: StorageGuard,
+        has_little_storage: bool,
     ) -> None:
         self._killed = killed
         self._program_detector = program_detector
         self._disks = disks
         self._guard = guard
+        self._has_little_storage = has_little_storage
         self._output_thread = loop.thread()
         # A thread starts at its first use. Later, tasks may use up all processes.
         self._output_thread.do(bool)
@@ -76,18 +78,17 @@ class Judge:
             endings.append(await self._last_ending(batch, last))
         if not endings:
             return
-        for number, ending in enumerate(endings):
-            if self._has_lacked_room(batch, ending):
-                endings[number] = await self._void_for_room(ending)
-            elif _has_run_out_of_space(ending):
-                if await self._was_crowded_out(ending.run.record):
-                    self._killed.setdefault(ending.run.key, CROWDED)
+        if _is_room_judged(batch.run.record):
+            await self._guard.examine(batch.room, any(map(_says_full, endings)))
+            endings = [await self._with_room(batch, ending) for ending in endings]
         ends = []
         for ending, collected in zip(endings, await self._collect(batch, endings)):
             small: dict[str, bytes] = {}
             ended = _with_evidence(
                 ending.ended, collected, batch.watch.setting.other_build
             )
+            if ended.void is not None and ended.void.kind is Lack.ROOM:
+                ended = ended._replace(void=await self._void_for_room(batch, ending))
             ended = await self._with_outputs(ending.run, ended, collected, small)
             ends.append((ended, small))
         await self._check_disks([ended for ended, _ in ends])
@@ -161,31 +162,44 @@ class Judge:
             run.key, run.record, not ended.exit, errors, ended.at, ended.took, is_wanted
         )
 
-    def _has_lacked_room(self, batch: RunBatch, ending: EndingRun) -> bool:
-        """Return whether a node with little storage has run out of it in a run."""
-        submitter = ending.run.record.needs.submitter
-        if self._guard is None or submitter is None:
-            return False
-        if submitter.is_judged_by_client or ending.ended.void:
-            return False
-        has_said = NO_SPACE in ending.files.errors or _has_run_out_of_space(ending)
-        return has_said or self._guard.was_full(batch.age_s)
+    async def _with_room(self, batch: RunBatch, ending: EndingRun) -> EndingRun:
+        """Make a run void if the disk has been full, whatever its exit code."""
+        run, ended, files = ending
+        if ended.void or (ended.exit and run.key in self._killed):
+            return ending
+        has_said = _says_full(ending)
+        if batch.room.was_full(has_said) or (has_said and self._has_little_storage):
+            void = Void(Lack.ROOM, OUT_OF_ROOM)
+        elif await self._was_crowded_out(ending):
+            void = Void(Lack.ROOM, OUT_OF_ROOM, is_crowded=True)
+        else:
+            files = files._replace(now_free=batch.room.now_free)
+            return EndingRun(run, ended._replace(nospace=has_said or None), files)
+        files = files._replace(is_wanted=False)
+        return EndingRun(run, ended._replace(void=void), files)
 
-    async def _void_for_room(self, ending: EndingRun) -> EndingRun:
-        await self._disks.yield_room(sum(f.size for f in ending.run.record.needs.files))
-        ended = ending.ended._replace(void=Void(Lack.ROOM, NO_ROOM))
-        return EndingRun(ending.run, ended, ending.files._replace(is_wanted=False))
-
-    async def _was_crowded_out(self, record: Record) -> bool:
-        """Return whether a task deserves one more run because the store took its room.
-
-        Only a run in a workspace can be repeated and leave nothing.
-        """
-        runs = record.runs.values()
-        is_repeated = any(was_returned(run, CauseKind.CROWDED) for run in runs)
-        if is_repeated or not record.needs.has_workspace:
+    async def _was_crowded_out(self, ending: EndingRun) -> bool:
+        """Return whether a failure deserves one more run, as the store may be why."""
+        record = ending.run.record
+        if not _has_run_out_of_space(ending) or record.shortages():
             return False
+        return await self._evict_for(record)
+
+    async def _evict_for(self, record: Record) -> bool:
         return await self._disks.yield_room(sum(f.size for f in record.needs.files))
+
+    async def _void_for_room(self, batch: RunBatch, ending: EndingRun) -> Void:
+        """Say how much room was too little, and whether this node can offer more."""
+        record = ending.run.record
+        room = batch.room
+        known = ending.ended.void
+        has_evicted = (known and known.is_crowded) or await self._evict_for(record)
+        return Void(
+            Lack.ROOM,
+            f"{OUT_OF_ROOM} ({os.strerror(room.refusal or errno.ENOSPC)})",
+            room.bytes_too_few(_says_full(ending)),
+            (has_evicted or room.is_shared) and not record.needs_whole_disk(),
+        )
 
     # --- with the files ---------------------------------------------------------------
 
@@ -193,19 +207,12 @@ class Judge:
         self, batch: RunBatch, endings: Sequence[EndingRun]
     ) -> Sequence[CollectedRun]:
         try:
-            return await batch.way.collect(
-                [self._current(ending) for ending in endings]
-            )
+            return await batch.way.collect([ending.files for ending in endings])
         except Exception as error:  # Whatever it is, the runs must end.
             return [
                 CollectedRun(failure=self._not_kept(each.run, error))
                 for each in endings
             ]
-
-    def _current(self, ending: EndingRun) -> FinishedRun:
-        """Return a run's files, as unwanted if it was requeued for lack of room."""
-        is_crowded = self._killed.get(ending.run.key) == CROWDED
-        return ending.files._replace(is_wanted=False) if is_crowded else ending.files
 
     def _not_kept(self, run: LocalRun, error: Exception) -> str:
         why = "its results could not be kept: " + describe(error)
@@ -272,6 +279,18 @@ def _with_evidence(ended: Ended, collected: CollectedRun, other_build: str) -> E
         whole=collected.whole,
         build=other_build or None,
     )
+
+
+def _is_room_judged(record: Record) -> bool:
+    """Return whether a full disk voids a task's runs. Others cannot be undone."""
+    submitter = record.needs.submitter
+    is_clients = submitter is not None and submitter.is_judged_by_client
+    return record.needs.has_workspace and not is_clients
+
+
+def _says_full(ending: EndingRun) -> bool:
+    errors = ending.files.errors
+    return any(text in errors for text in FULL) or _has_run_out_of_space(ending)
 
 
 def _has_run_out_of_space(ending: EndingRun) -> bool:

@@ -17,6 +17,7 @@ from node.running.execution import Execution
 from node.running.interfaces import GrantedRun, Workspaces
 from node.running.output_capture import OutputCapture
 from node.running.slots import QuickEnd
+from node.running.storage_guard import RoomLog
 from node.software.missing_programs import SoftwareCheck
 from records.ended import Ended
 from records.record import Record
@@ -65,6 +66,7 @@ class RunBatch:
         self.followers: list[LocalRun] = []  # launched, until the last run is known
         self.quick: list[tuple[LocalRun, QuickEnd]] = []  # yet to be collected
         self.execution: Execution | None = None  # once it has been launched
+        self.room = RoomLog()
         self._began_at = clock()
 
     @property
@@ -89,6 +91,7 @@ class RunBatch:
         count = len(execution.quick_ends)
         self.quick = list(zip(runs, execution.quick_ends))
         self.run = runs[count]
+        self.room.is_shared |= any(end.folder for end in execution.quick_ends)
         self.range.waiting[:0] = runs[count + 1 :]
         self.followers = []
         for run, end in self.quick:

@@ -194,9 +194,9 @@ class ViewSession:
         """Void the last run, because the caller has not supplied a path."""
         scope = self.job.index.scope
         is_unsent = self.is_unsent_result
-        kind, what = void_by_denial(why, path, self._record, scope, is_unsent, self.way)
+        void = void_by_denial(why, path, self._record, scope, is_unsent, self.way)
         self.job.is_outdated |= why == TOUCHED
-        self.recorder.note(what, kind)
+        self.recorder.note(void.what, void.kind)
 
     def belongs_to(self, view_key: str) -> bool:
         """Return whether a key is the server's name for this batch's job."""

@@ -379,7 +379,7 @@ class ViewWay:
             if run.folder:
                 remove_tree(workspace.path)
         difference = f"{sign} in a view" if sign else ""
-        return collected._replace(void=final, difference=difference)
+        return collected._replace(void=final or collected.void, difference=difference)
 
     @property
     def _is_at_home(self) -> bool:

@@ -9,7 +9,7 @@ from typing import Callable, Iterable, TypeVar
 import conditions
 from leoronic.inputs.handover import WAY_VARIABLE
 from leoronic.inputs.tree import as_task_sees
-from node.contents.manifest import BadManifest, Item, Kind
+from node.contents.manifest import BadManifest, InodeFate, Item, Kind
 from node.errors import FileChanged, words
 from node.running.interfaces import CollectedRun, FinishedRun, GrantedRun, PreparedRun
 from node.workspace.changes import Changes
@@ -21,7 +21,7 @@ from node.workspace.reusable_workspaces import ReusableWorkspace, ReusableWorksp
 from node.workspace.snapshot import layers_of
 from node.workspace.workspace import WorkspaceDirectory
 from records.digests import is_in_place
-from records.ended import INPUT_CHANGED, RESULT_CHANGED, Lack, Void
+from records.ended import INPUT_CHANGED, OUT_OF_ROOM, RESULT_CHANGED, Lack, Void
 from records.ways import Way
 
 T = TypeVar("T")
@@ -280,6 +280,8 @@ class RunDirectory:
         patterns = conditions.split_list(run.record.needs.results or "")
         if changes is None or not patterns:
             return CollectedRun()
+        if self._freed_bytes(changes) in run.now_free:
+            return CollectedRun(void=Void(Lack.ROOM, OUT_OF_ROOM))
         notes = [*self.notes, *run.notes]
         try:
             result = capture.store(changes, patterns, notes, self._is_confined)
@@ -288,6 +290,12 @@ class RunDirectory:
             return CollectedRun(failure=f"its files cannot be kept: {words(error)}")
         small = {result.digest: result.small} if result.small else {}
         return CollectedRun((result.size, result.digest), result.large, small)
+
+    def _freed_bytes(self, changes: Changes) -> int:
+        """Return the size of the workspace's inputs that were removed or replaced."""
+        placed = self.slot.workspace.placed
+        gone = (e.path for e in changes.entries if e.inode is not InodeFate.SAME)
+        return sum(placed[path].entry.size for path in gone if path in placed)
 
     def discard(self) -> None:
         """Stop building, and remove the workspace."""

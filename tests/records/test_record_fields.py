@@ -24,7 +24,8 @@ FIELDS = {
     "Detail": "node at why original sealed breach printed inherits leads behind exit "
     "cause end took out err left large "
     "borrowed cpu peak oom way caller trace safety traced generation waited cold "
-    "untraced covered whole build lack void missed beyond awaits sign blame",
+    "untraced covered whole build nospace lack void missed beyond awaits sign blame "
+    "filled room crowded",
     # These are encoded by position or number.
     "Workspace": "layers stdin env named withheld mirror recipe umask",
     "StartTime": "text delay_s writer due node wall",

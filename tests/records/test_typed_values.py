@@ -63,7 +63,6 @@ def test_invalid_conditions_in_a_frame_are_omitted():
     [
         ("handed back", "HANDED_BACK"),
         ("the allocation ended", "LEASE_ENDED"),
-        ("stored files had taken the disk space that it needed", "CROWDED"),
         ("out of memory", "OUT_OF_MEMORY"),
         ("time-out after 1m30s", "TIMED_OUT"),
         ("no machine can run it; old1: it lacks gcc", "NO_MACHINE"),

@@ -10,8 +10,8 @@ from commands.boot.cluster_access import _remembered_comrades
 from records.ways import Way
 from tests.support.clusters.every_way import in_ways
 from tests.support.clusters.nodes import Cluster
+from tests.support.faults.small_disks import shrink_working_disk
 from tests.support.helpers import until
-from tests.support.machines.netlab import run
 
 pytestmark = pytest.mark.slow
 DISKLESS = {"LEORONIC_DISKLESS": "on", "LEORONIC_TAGS": "diskless"}
@@ -61,15 +61,8 @@ def test_it_takes_only_tasks_that_are_meant_for_it_and_is_not_missed_afterwards(
 
 @in_ways(Way.FULL, Way.DIRECTORY, Way.PLAIN)
 def test_a_run_that_fills_its_storage_never_counts_even_with_exit_0(caller):
-    if os.geteuid() != 0:
-        pytest.skip("needs root")
-    pc = caller.worker
-    pc.stop()
-    pc.env.update(DISKLESS)
-    enter = pc.prefix[2].split()[1:5]  # its mount namespace, as root
-    run(*enter, "mount", "-t", "tmpfs", "-o", "size=32m", "none", str(pc.directory))
-    pc.start()
-    until("it is back", lambda: caller.node.ready() == pc.ready() == [pc.address])
+    caller.worker.env.update(DISKLESS)
+    shrink_working_disk(caller)
 
     assert caller.check("leoronic_run 'echo fits >small'; cat small") == "fits\n"
     caller.check_ways()

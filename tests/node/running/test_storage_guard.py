@@ -1,0 +1,47 @@
+"""What counts as evidence that a disk was full."""
+
+import errno
+import os
+
+import pytest
+
+from node.futures import spawn
+from node.loop import Loop
+from node.running import storage_guard
+from node.running.storage_guard import RoomLog, StorageGuard
+
+
+@pytest.mark.parametrize(
+    "samples_mb, has_said, is_full",
+    [
+        ((100, 5, 100), False, True),
+        ((100, 30, 100), False, False),
+        ((100, 30, 100), True, True),
+        ((100, 99), True, False),
+        ((5, 4), False, False),
+        ((5, 0), False, True),
+        ((), True, False),
+    ],
+)
+def test_the_samples_decide_and_a_message_lowers_the_bar(samples_mb, has_said, is_full):
+    log = RoomLog()
+    for free in samples_mb:
+        log.bytes.note(free << 20)
+    assert log.was_full(has_said) == is_full
+
+
+@pytest.mark.parametrize("number", [errno.EDQUOT, errno.EACCES])
+def test_a_trial_write_finds_a_quota(tmp_path, monkeypatch, number):
+    def refuse(*_):
+        raise OSError(number, os.strerror(number))
+
+    async def examine():
+        await StorageGuard(loop, str(tmp_path)).examine(log, has_said=False)
+        loop.is_over = True
+
+    monkeypatch.setattr(storage_guard, "open", refuse, raising=False)
+    loop, log = Loop(lambda: None, pytest.fail), RoomLog()
+    spawn(examine())
+    loop.run()
+    assert log.was_full(False) == (number == errno.EDQUOT)
+    assert (log.bytes_too_few(False) == 0) == (number == errno.EDQUOT)
