@@ -7,12 +7,17 @@ the task, except in the directives that include other files.
 from __future__ import annotations
 
 import re
+from typing import Sequence
 
 from commands.bash import known_programs, syntax
+from commands.bash.words import literal
 
 QUICK_CHARS = 10_000  # A longer line could hold up the event loop.
 _STDIN = re.compile(r"""-(?![^\s'";|&)])|/dev/(?:stdin|fd)|/proc/|\$""")
-_NAME = r"(?:g?cc|[cg]\+\+|cpp|clang(?:\+\+)?|gfortran|nvcc|mpicc|mpicxx)(?:-[\d.]+)?"
+_NAME = (
+    r"(?:g?cc|c[89]9|[cg]\+\+|cpp|clang(?:\+\+)?|gfortran|f77|f95|nvcc|mpicc|mpicxx)"
+    r"(?:-[\d.]+)?"
+)
 # These make code for the machine that they run on. A compiler that is called by its
 # path finds its assembler and linker on the PATH.
 FOR_OWN_MACHINE = _NAME + "|as|ld|rustc|go"
@@ -26,7 +31,9 @@ _PLAIN_WRAPPER = re.compile(r"(?:/[\w./+-]*/)?(?:ccache|nice|nohup|timeout|env)"
 _OUTPUT = re.compile(
     r"""(?:-o|-MF|>)[ '"]{0,3}(?=(/(?:tmp|var/tmp|dev/shm|run(?!/media))/.{0,1000}))"""
 )
-_NATIVE = re.compile(r"-m(?:arch|cpu|tune)=native")
+_READER = re.compile(r"(?:.*[-/])?(?:%s)|\$\{(?:CC|CXX|CPP|FC)\}" % FOR_OWN_MACHINE)
+_INPUT_NAMES = "-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0"
+_PIPE = re.compile(r"(?<!\|)\|(?!\|)")
 _INCLUDE = re.compile(
     r"""(?:include|INCLUDE|embed|incbin)[ \t\\]{0,40}[<"']([^\n\\>"']{1,1000})"""
 )
@@ -58,15 +65,41 @@ def ignores_input(command: str) -> bool:
     return is_short and bool(programs_if_compiling(command))
 
 
-def local_part(command: str, directory: str) -> str:
-    """Return what a compile uses of its machine that no view shows, or ''.
+def reads_input(command: str) -> bool:
+    """Return whether a compiler takes its source from the line's standard input."""
+    commands = syntax.parse(command).commands
+    if any(_is_fed(each) and not each.words for each in commands):  # as in { ...; } <f
+        return False
+    for each in commands:
+        if each.words and not _is_fed(each):
+            if _reads_source(next(known_programs.invocations(each.words))):
+                return True
+        if each.is_output_used and _PIPE.search(command):
+            break  # A later compiler may read that.
+    return False
+
+
+def _is_fed(command: syntax.Command) -> bool:
+    return any(each.operator.startswith(("<", "0<")) for each in command.redirections)
+
+
+def _reads_source(words: Sequence[str]) -> bool:
+    if not _READER.fullmatch(words[0]):
+        return False
+    given = [literal(w) for b, w in zip(words, words[1:]) if b not in ("-o", "-MF")]
+    if known_programs.program_of(words[0]) == "cpp":  # It needs no name for its input.
+        if all(re.match("-(?!-|dump|print)", word) for word in given):
+            return True
+    return any(word in _INPUT_NAMES for word in given)
+
+
+def writes_temporary_files(command: str, directory: str) -> bool:
+    """Return whether a compile writes to a folder that no view shows.
 
     Build tools and ccache have compilers write into /tmp or /run, and read that next.
     """
-    for path in _OUTPUT.findall(command):
-        if not (path + "/").startswith(directory + "/"):
-            return "the temporary files"
-    return "the processor" if _NATIVE.search(command) else ""
+    paths = _OUTPUT.findall(command)
+    return any(not (path + "/").startswith(directory + "/") for path in paths)
 
 
 def includes_in(source: str) -> str:

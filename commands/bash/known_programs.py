@@ -42,7 +42,7 @@ BUILD_TOOLS = _names(
     "uv poetry pipenv mypy pylint snakemake nextflow jupyter papermill quarto cc c++ "
     "gcc g++ cpp clang clang++ gfortran nvcc mpicc mpicxx ghc cabal stack zig m4 "
     "latex pdflatex xelatex lualatex latexmk bibtex typst sphinx-build mkdocs doxygen "
-    "povray openscad"
+    "povray openscad c89 c99 f77 f95"
 )
 # They treat a file as data even if it is a script.
 DATA_TOOLS = _names(

@@ -18,6 +18,7 @@ from commands.port.remote_work import Json, WorkSite
 from commands.software import catalog
 from commands.software.called import BUILTINS, CalledPrograms
 from commands.software.code_variables import Code, is_program, paths_in
+from commands.software.native_flags import builds_for_processor
 from commands.software.standard_tools import is_standard
 from leoronic.inputs.tree import Outside, Tree
 from node.contents.content_store import ContentStore, digest_of
@@ -84,6 +85,7 @@ class Survey(NamedTuple):
     locked: str = ""  # a file that is locked here, and that the tasks may lock too
     unkept_status: str = ""  # words that ask for what a file's copy lacks, as -atime
     warnings: Sequence[str] = ()  # about the code that it runs
+    is_for_processor: bool = False  # It builds with a flag such as -march=native.
 
 
 def parse_survey(fields: Json) -> Survey:
@@ -174,7 +176,12 @@ class Surveyor:
             *(self._listed.catalog.dependent if code.is_run else ()),
         ]
         environments = sorted({t for t in used if t.startswith((ENVIRONMENT, PATH))})
-        return Survey(submitter, files, self._absent, too_large, False, environments)
+        is_for_processor = not submitter.is_tools_only and any(
+            builds_for_processor(command, self._tree.top, self._environ, code.variables)
+            for command in commands[:COMMANDS_MAX]
+        )
+        survey = Survey(submitter, files, self._absent, too_large, False, environments)
+        return survey._replace(is_for_processor=is_for_processor)
 
     # --- programs ---------------------------------------------------------------------
 

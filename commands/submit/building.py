@@ -23,6 +23,7 @@ from commands.port.call import Call
 from commands.port.errors import UsageError
 from commands.port.remote_work import RemoteGenerator
 from commands.port.wording import quoted
+from commands.software.native_flags import PROCESSOR
 from commands.software.survey import Shell, Survey
 from commands.submit import machine_check, stdin
 from commands.submit.values import Values, parse_aside
@@ -31,6 +32,7 @@ from records.compat import NamedTuple
 from records.needs import PROFILE_NAMES, File, LargeData, Needs, Workspace
 from records.record import NewTask
 from records.submitter import NODE, Submitter
+from records.ways import asks_for_nodes_programs
 
 WITHHELD_MAX = 20  # how many named but unsent paths a record lists
 
@@ -130,11 +132,9 @@ class Builder:
         needs = self._model.needs
         self.is_listed = survey.is_listed
         submitter = await machine_check.settle(self._call, needs, from_options, survey)
-        if submitter.lacks_neighbours:
-            local_part = compilers.local_part(self._values.command, self._call.cwd)
-            own_worker = machine_check.own_worker(self._call)
-            can_run_here = machine_check.can_take(own_worker, needs)
-            submitter = submitter._replace(server=local_part if can_run_here else "")
+        submitter = with_ties_of_build(
+            self._call, self._values.command, needs, submitter, survey
+        )
         self._model = self._model._replace(needs=with_profile(needs, submitter, survey))
         for warning in survey.warnings:
             self._call.err(warning)
@@ -372,7 +372,7 @@ def _submitter_from_options(call: Call, options: Options, needs: Needs) -> Submi
 
 
 async def _stdin(call: Call, options: Options, command: str) -> stdin.Stdin:
-    if stdin.is_wanted(call, options, command):
+    if await stdin.is_wanted(call, options, command):
         if "--dry-run" not in options:
             return await stdin.store(call)
         call.err("standard input would be sent")
@@ -407,6 +407,21 @@ def _with_piece(needs: Needs, piece: File) -> Needs:
         workspace=(needs.workspace or Workspace())._replace(stdin=piece.digest),
         data=needs.data._replace(is_large=True),
     )
+
+
+def with_ties_of_build(
+    call: Call, command: str, needs: Needs, submitter: Submitter, survey: Survey
+) -> Submitter:
+    """Keep a build on the caller's machine if it uses a part that no view shows."""
+    only_compiles = submitter.lacks_neighbours
+    tie = "" if only_compiles else submitter.server
+    if not tie and machine_check.can_take(machine_check.own_worker(call), needs):
+        is_placed = needs.worker_conditions or asks_for_nodes_programs(needs, submitter)
+        if only_compiles and compilers.writes_temporary_files(command, call.cwd):
+            tie = "the temporary files"
+        elif survey.is_for_processor and not is_placed:
+            tie = PROCESSOR
+    return submitter._replace(server=tie)
 
 
 def with_profile(needs: Needs, submitter: Submitter, survey: Survey) -> Needs:

@@ -237,6 +237,9 @@ async def _renew(
     if submitter is not None and survey is not None:
         # Programs may have been installed.
         now = await machine_check.settle(call, records[0].needs, submitter, survey)
+        now = building.with_ties_of_build(
+            call, records[0].command, records[0].needs, now, survey
+        )
         submitter = now._replace(
             variables_read=submitter.variables_read,
             serves_views=now.serves_views and submitter.serves_views,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from contextlib import ExitStack
+from functools import partial
 
 from commands.adding.options import Options
 from commands.bash import compilers
@@ -11,6 +12,7 @@ from commands.port.call import Call
 from commands.port.caller import Reply
 from commands.port.errors import Refused, UsageError
 from commands.port.wording import amount
+from commands.submit.values import parse_aside
 from node.contents.content_store import ContentStore, PartialContent
 from records.compat import NamedTuple
 from records.needs import File
@@ -27,17 +29,23 @@ class Stdin(NamedTuple):
     text: str = ""  # all of it, if it is short
 
 
-def is_wanted(call: Call, options: Options, command: str) -> bool:
+async def is_wanted(call: Call, options: Options, command: str) -> bool:
     """Return whether to send standard input; say so if that cannot be told."""
     if "-i" in options or "-n" in options:
         return "-i" in options
     if call.name != "run":
         return False
+    if call.caller.stdin_kind == "own":
+        return True
+    # Without its source, a compiler would succeed. Even an idle pipe may bring one.
+    reads_input = partial(compilers.reads_input, command)
+    if call.caller.can_ask and await parse_aside(call, command, reads_input):
+        return True
     if call.caller.stdin_kind == "shared" and not compilers.ignores_input(command):
         call.err(
             "standard input is not sent; add -i to send it, or -n to hide this note"
         )
-    return call.caller.stdin_kind == "own"
+    return False
 
 
 async def store(call: Call) -> Stdin:

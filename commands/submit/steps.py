@@ -11,6 +11,7 @@ from commands.following.task_list import TaskList
 from commands.inputs import hints, report
 from commands.port.call import Call
 from commands.port.wording import listed
+from commands.software.native_flags import PROCESSOR
 from commands.submit import building, machine_check, values
 from commands.submit.building import BuiltTasks
 from node.remembered import Remembered
@@ -72,9 +73,12 @@ async def announce(call: Call, built: BuiltTasks) -> None:
         ways = await machine_check.able_ways(call, needs)
     uses_server = bool(submitter.server) and not submitter.lacks_neighbours
     if uses_server and machine_check.home_unless_alone(call.core, needs):
+        use, remedy = f"uses {submitter.server}", "write this machine's address"
+        if submitter.server == PROCESSOR:
+            use, remedy = "builds for this processor", "name one in place of native"
         call.err(
-            f"only this machine runs the job, since it uses {submitter.server}. To use "
-            "others, write this machine's address, or add: --programs node"
+            f"only this machine runs the job, since it {use}. To use others, {remedy}, "
+            "or add: --programs node"
         )
     plain = sorted(name for name in ways if ways[name] is Way.PLAIN)
     others = sorted(name for name in ways if not ways[name].has_callers_programs)

@@ -88,10 +88,19 @@ def test_ccache_works_on_either_side(caller):
 
 @in_ways(Way.FULL)
 def test_a_compile_into_tmp_or_for_this_processor_stays(caller):
-    caller.check("leoronic_undrain; touch a.c")
-    for option, count in ("-O2", 2), ("-march=native", 1), ("-o /tmp/a.o", 1):
-        _, _, err = caller.sh(f"leoronic_run --dry-run gcc {option} -c a.c")
-        assert err.count("would run on") == count, err
+    caller.check("leoronic_undrain; touch a.c; echo -march=native >flags")
+    for line, count in {
+        "run gcc -O2 -c a.c": 2,
+        "run gcc -march=native -c a.c": 1,
+        "run gcc -o /tmp/a.o -c a.c": 1,
+        "run gcc @flags -c a.c": 1,
+        "run 'gcc $CFLAGS -c a.c'": 1,
+        "map gcc @flags -c -- a.c": 1,
+        "run 'gcc @flags a.c && ./a.out'": 2,
+    }.items():
+        call = "leoronic " + line.replace(" ", " --dry-run ", 1)
+        _, _, err = caller.sh(call, env={"CFLAGS": "-march=native"})
+        assert err.count("would run on") == count, (line, err)
     caller.expect_ways()
 
 
@@ -173,3 +182,16 @@ def test_a_script_keeps_its_many_neighbours_of_the_add(caller):
         cat 8.txt 9.*
     """
     assert caller.check(script).split() == ["1", "2", "new", "new", "2"]
+
+
+def test_a_compiler_gets_the_standard_input_that_it_asks_for(caller):
+    # Where the worker has another architecture, only that option lets it compile.
+    programs = "--programs node" if caller.way is Way.DIRECTORY else ""
+    probe = f"leoronic run {programs} gcc -xc -c -o /dev/null - 2>/dev/null"
+    (caller.folder / "configure").write_text(f"{probe} <<END\n$1\nEND\n")
+    script = f"""{RUN} probe() {{ read -r _; {probe}; }}
+        for source in 'int a;' faulty; do
+            sh configure "$source"; echo $?
+            {{ echo; sleep 0.2; echo "$source"; }} | probe; echo $?
+        done"""
+    assert caller.sh(script)[1].split() == ["0", "0", "1", "1"]

@@ -35,6 +35,30 @@ def test_a_compiler_may_read_its_input(line):
     assert not compilers.ignores_input(line)
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("gcc -xc -c -o /dev/null - 2>/dev/null", "gcc -xc '-' && ./a.out"),
+        *("ccache g++-12 -xc++ /dev/stdin", "f95 -xf95 -", "cpp -P | wc", "$CC -E -"),
+        *("gcc $(cat flags) -xc - || echo no", "/opt/bin/arm-none-eabi-as -"),
+    ],
+)
+def test_these_ask_for_standard_input(line):
+    assert compilers.reads_input(line)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        *("gcc -S -o - a.c", "gcc -M -MF - a.c", "gcc $CFLAGS a.c", "cd -; gcc a.c"),
+        *("gcc -xc - <a.c", "gcc -E - <<<x", "echo | gcc -E -", "cat -", "cpp a.c"),
+        *("cpp --version", "{ gcc -xc -; } <a.c", "(cd b; gcc -xc -) <a.c"),
+    ],
+)
+def test_these_leave_it_to_a_surrounding_loop(line):
+    assert not compilers.reads_input(line)
+
+
 def test_only_includes_count():
     source = '# include <../x.h>\r\nchar *p = "/usr/bin/passwd"; // ~/notes\n'
     assert compilers.includes_in(source) == '#include "../x.h"\n'
