@@ -102,16 +102,41 @@ def test_video(bash):
     assert bash(probe) == "32,3\n"
 
 
-def test_one_long_video(bash):
-    """Its frames refer across keyframes, and its last part has sound but no frame."""
+FILMS = {  # the seconds of the picture, and how it is encoded
+    # Its frames refer across keyframes, and its last part has sound but no frame.
+    "long.mov": (120, "-g 24 -x264-params open-gop=1"),
+    # It has no index of keyframes, and its picture begins after its sound.
+    "a b.m2ts": (70, "-c:v libx264 -g 11 -ar 32000 -vf setpts=PTS+1/TB"),
+    "variable.mkv": (70, "-vf \"select='not(between(t,57,63)+lt(t,30)*mod(n,3))'\""),
+}
+
+
+def convert_film(bash, name, seconds, options):
     requires.programs("ffmpeg")
-    film = "-f lavfi -i testsrc=d=120:r=7/3:s=32x32 -f lavfi -i sine=d=120.1:r=8000"
-    bash(f"ffmpeg {film} -g 24 -x264-params open-gop=1 long.mov")
-    bash(recipe("One long video"))
-    probe = "ffprobe -count_frames -show_entries stream=nb_read_frames,duration -of csv"
-    picture, sound = (row.split(",") for row in bash(probe + " long.mp4").split())
-    assert picture[2] == "280" and len(bash("ls parts").split()) == 3
-    assert round(float(picture[1])) == round(float(sound[1])) == 120
+    picture = f"-f lavfi -i testsrc=d={seconds}:r=7/3:s=32x32"
+    sound = f"-f lavfi -i sine=d={seconds}.1:r=8000"
+    bash(f"ffmpeg {picture} {sound} -fps_mode vfr {options} '{name}'")
+    lines = recipe("One long video").replace("long.mov", f"'{name}'")
+    return bash(lines + "\necho $?")
+
+
+@pytest.mark.parametrize("name", FILMS)
+def test_one_long_video(bash, name):
+    def times(film):
+        entries = "-select_streams v -show_entries frame=pts_time:format=start_time"
+        printed = bash(f"ffprobe {entries} -of default=nw=1 '{film}'")
+        *frames, first = map(float, re.findall(r"_time=(.*)", printed))
+        return [at - first for at in frames]
+
+    assert convert_film(bash, name, *FILMS[name]) == "all frames are there\n0\n"
+    assert times("long.mp4") == pytest.approx(times(name), abs=0.01)
+    sound = "ffprobe -select_streams a -show_entries stream=duration -of csv=p=0"
+    assert round(float(bash(sound + " long.mp4"))) == FILMS[name][0]
+
+
+def test_the_last_line_for_a_long_video_notices_lost_frames(bash):
+    printed = convert_film(bash, "a.ts", 90, "-c:v libx264 -g 180 -sc_threshold 0 -an")
+    assert "< 210\n" in printed and printed.endswith("\n1\n")
 
 
 def test_one_large_file(bash, folder):
