@@ -383,3 +383,10 @@ def test_tab_offers_the_nodes_candidates(control):
             shell.type(b"\x15")  # Ctrl-U clears the line
     words = [b"complete", b"1", b"leoronic_wait", b"fi"]
     assert [request.arguments for request in control.requests] == [words, words]
+
+
+def test_a_script_of_an_interactive_shell_gets_the_function_and_so_the_id(control):
+    control.answer = b"L a1\nX 0\n"
+    with terminal(control) as shell:
+        shell.type(b"""bash -c '. "$U"; leoronic add true; echo "[$LEORONIC_ID]"'\n""")
+        shell.expect(b"[a1]")
