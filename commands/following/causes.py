@@ -29,6 +29,7 @@ MACHINES_SHOWN = 4
 _VARYING = re.compile(r"\d+|\b[0-9a-f]{8,}\b")  # numbers, pids and workspaces' names
 # A record has only this text. A path in the task's directory is relative.
 _WITHHELD = re.compile(r"it reads (.*), which is private", re.DOTALL)
+_UNSENT = re.compile(r"it needs (.*), which was not sent", re.DOTALL)
 _LIMIT = re.compile(r"it runs the set-id program [^,]*|.* (?:in a view|view cannot do)")
 _CHANGED = re.compile(r"it changes (.*), which is outside the directory", re.DOTALL)
 
@@ -125,7 +126,8 @@ def next_step(core: Core, group: Sequence[Record]) -> str:
     findings = core.scheduler.verdicts.findings(record)
     if _has_no_machine(record):
         if findings is not None and ELSEWHERE in findings.avoided:
-            return f"Drop the options that rule out {record.adder}"
+            advice = f"Drop the options that rule out {record.adder}"
+            return advice + sending_advice(core, record)
         if submitter.needs_view:
             return _advice_without_view(submitter)
         return "Install what is missing, or allow more machines"
@@ -151,10 +153,25 @@ def _advice_for_void(evidence: Evidence, submitter: Submitter) -> str:
     if classify(evidence.void) is CauseKind.TOO_OLD:
         return f"Use a newer machine, or {reasons.FOR_OLD_PROCESSORS}"
     if evidence.void and not submitter.may_repeat:
-        return "Drop --retries 0, so that it can run again with what it lacked"
+        again = "Drop --retries 0, so that it can run again with what it lacked"
+        return again + _advice_to_send(evidence.void)
     if submitter.needs_view and _LIMIT.fullmatch(evidence.void):
         return _advice_without_view(submitter)
     return ""
+
+
+def sending_advice(core: Core, record: Record) -> str:
+    """Return a further sentence if a file that was not sent keeps a job at home."""
+    findings = core.scheduler.verdicts.findings(record)
+    finding = findings.avoided.get(ELSEWHERE) if findings else None
+    return _advice_to_send(finding.void) if finding else ""
+
+
+def _advice_to_send(void: str) -> str:
+    unsent = _UNSENT.fullmatch(void)
+    if unsent:
+        return f". To send it, add: --send {_as_word(unsent[1])}"
+    return f". {_remedy_for_move(void)}" if _WITHHELD.fullmatch(void) else ""
 
 
 def _advice_without_view(submitter: Submitter) -> str:

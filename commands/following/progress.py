@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Iterator
 
 from commands.following import fetches, reasons, time_left
 from commands.following.held_machines import HeldMachines
+from commands.following.causes import sending_advice
 from commands.following.lookup import awaited, is_open, title
 from commands.following.task_list import TaskList
 from commands.port.call import Call
@@ -134,6 +135,7 @@ class Progress:
             why = reasons.unequipped(core, record) or reasons.too_large(core, record)
             if why:
                 self._has_explained = True
+                why += sending_advice(core, record)
                 self._call.err(f"{title(record)} waits for another machine. {why}")
                 return
 

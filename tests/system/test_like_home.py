@@ -233,6 +233,7 @@ def test_git_has_its_settings_and_no_variable_has_a_secret(caller):
     assert code == 0 and out.startswith("Ann\n"), err
     assert "hush" not in out and "DIRENV_DIFF" not in out
     assert "$ARGS is not sent, because it contains $API_KEY" in err
+    assert "add: --env ARGS" in err
 
 
 def test_a_closed_folder_is_read_elsewhere_only_if_the_line_names_a_file_in_it(caller):
@@ -243,7 +244,13 @@ def test_a_closed_folder_is_read_elsewhere_only_if_the_line_names_a_file_in_it(c
         assert caller.check("leoronic_run bash s.sh") == "2\n"
         return
     code, out, err = caller.sh("leoronic_run --retries 0 bash s.sh")
-    assert code and "2" not in out and "shut/b" in err, err
+    assert code and "2" not in out and "--send shut/b" in err, err
+    assert caller.check("leoronic_run --retries 0 --send shut/b bash s.sh") == "2\n"
+    caller.check(
+        """leoronic_run --name held bash s.sh 2>../said &
+        until grep -qs 'waits for.*--send shut/b' ../said; do sleep 0.1; done
+        leoronic_cancel held; wait"""
+    )
 
 
 @in_ways(Way.FULL, Way.PLAIN)

@@ -51,7 +51,8 @@ def test_a_job_that_was_moved_home_is_offered_only_what_would_help(void, remedy)
     [
         (
             {"void": "it reads ~/diary, which is private", "blame": ELSEWHERE},
-            "Drop the options that rule out laptop",
+            "Drop the options that rule out laptop. "
+            "To let other machines read it, add: --send ~/diary",
         ),
         (
             {"lack": "convert", "blame": "old1's id"},
