@@ -26,7 +26,10 @@ HOME_IS_GONE = "the directory has been moved or removed"  # ends a delivery's er
 
 OUT_OF_ROOM = "it has run out of room for files"
 INPUT_CHANGED = "{} has changed or gone since the task was added"
-RESULT_CHANGED = "{} has changed or gone since its delivery, and no copy was kept"
+RESULT_CHANGED = (
+    "{} has changed or gone since its delivery, and no copy was kept "
+    "(a larger LEORONIC_COPY_LIMIT keeps more)"
+)
 
 
 class CauseKind(Enum):

@@ -70,6 +70,7 @@ class Machine(Generic[CoreT]):
         self.loop = Loop(self.tick, self.log.write)
         self.store = Store(config.home, self.loop, self._on_store_trouble)
         self.store.contents.copy_limit = config.copy_limit
+        self.store.contents.is_limit_given = "COPY_LIMIT" in config.given
         self._fresh_outputs = FreshOutputs(self.loop)
         self.is_detached = False  # True once stderr is the log
         self.stop_by: float | None = None  # the deadline, once it is stopping

@@ -166,7 +166,7 @@ def _stored_needs(call: Call, record: Record) -> Needs:
     if missing:
         raise Refused(
             f"{missing[0].shown}, which {record.shown} needs, is no longer stored. "
-            "Add the task again",
+            "Add the task again. A larger LEORONIC_COPY_LIMIT keeps more",
             nothing_added=True,
         )
     return record.needs

@@ -138,6 +138,7 @@ class ContentStore:
         self.held: dict[str, int] = {}  # the sizes of the contents that are here
         self.originals = Originals(home, self._on_found, self._on_changed)
         self.copy_limit = COPY_LIMIT_BYTES
+        self.is_limit_given = False  # by the user, so that KEPT_SHARE does not apply
         self.lost_outputs = 0  # how many were evicted, for the doctor
         # Set by the owner, and called in threads.
         self.needed: Callable[[], set[str]] = lambda: set(self.held)
@@ -348,6 +349,8 @@ class ContentStore:
 
     def kept_bytes_max(self) -> int:
         """Return the bound on the copies that no unfinished task needs."""
+        if self.is_limit_given:
+            return self.copy_limit
         return min(self.copy_limit, total_bytes(self.folder) // KEPT_SHARE)
 
     def _give_names(self, written: Sequence[tuple[str, str]], is_fresh: bool) -> None:

@@ -6,8 +6,16 @@ import pytest
 
 from records.ways import Way
 from tests.support.clusters.every_way import in_ways
-from tests.support.clusters.large_data import SMALL_LIMIT, Gate, await_bound, stored
+from tests.support.clusters.large_data import (
+    SMALL_LIMIT,
+    Gate,
+    await_bound,
+    library,
+    stored,
+    sums,
+)
 from tests.support.helpers import until
+from tests.support.versions.updates import on_small_disk
 
 SETTINGS_OF_NODES = SMALL_LIMIT
 CHANGED = "has changed or gone since its delivery"
@@ -53,6 +61,7 @@ def test_a_delivered_file_that_has_changed_is_named(caller, line, change):
     assert (code, out) == (0, "edited\n") or (code == 1 and f"a1 {CHANGED}" in err), err
     code, _, err = caller.sh("leoronic_get first ../got")
     assert code == 1 and "a1" in err and CHANGED in err, err
+    assert "LEORONIC_COPY_LIMIT" in err
     caller.check("cmp b1 ../got/b1; test ! -e ../got/a1")
     assert runs(caller) == 2
 
@@ -136,3 +145,32 @@ def test_what_was_stored_before_an_upgrade_stays(caller):
     caller.check("tac was >new; leoronic_run wc new")
     await_bound(caller.node, besides=2_000_000)
     caller.check("leoronic_get old; cmp r was")
+
+
+@in_ways(Way.PLAIN, Way.LOCAL)
+def test_the_inputs_of_failed_tasks_stay_for_a_retry(caller):
+    files = library(caller.folder, ["a.in", "b", "c"], 1_500_000)
+    test = f"test -e {caller.shared}/fixed && md5sum"
+    caller.check(
+        f"""leoronic_add_task 1K 1 1K true '' a.in '{test} <a.in' seven
+        leoronic_add --name short '{test} <b'
+        leoronic_wait || rm a.in b; leoronic_run wc c"""
+    )
+    await_bound(caller.node, caller.worker, besides=3_000_000)
+    until("the bound is applied", lambda: files["c"] not in stored(caller.node))
+    (caller.shared / "fixed").touch()
+    script = """for id in $(leoronic_retry --same-files seven short); do
+        leoronic_wait $id; leoronic_logs $id; done"""
+    assert caller.check(script) == sums(files["a.in"], files["b"])
+
+
+@pytest.mark.slow
+def test_a_limit_that_the_user_sets_holds_beyond_a_twentieth_of_the_disk():
+    script = """leoronic_run --name job 'head -c 6M /dev/urandom >r'
+        mv r was; sleep 1; leoronic_get job && cmp r was"""
+    with on_small_disk("home") as (node, _):
+        node.stop()
+        node.env["LEORONIC_COPY_LIMIT"] = "1G"
+        node.start()
+        code, _, err = node.sh(script)
+        assert code == 0, err
