@@ -444,4 +444,5 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "cpu": parse_features,
     "server": text_to(64),
     "lean": flag,
+    "unkept": flag,
 }

@@ -97,6 +97,9 @@ class Submitter(NamedTuple):
     # Only the files that the command names were sent, so a view has to supply all
     # others.
     lacks_neighbours: bool = False
+    # The task may choose files by a status that their copies lack, such as the access
+    # time. --mirror then removes nothing.
+    reads_unkept_status: bool = False
 
     # The tasks of a Python pool differ from a shell's in the following properties.
     # Other modules ask for these, and never for `is_pool`.

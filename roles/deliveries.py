@@ -185,6 +185,8 @@ class ResultDeliveries:
         traces = self._core().scheduler.traces
         is_in_view = way_of(run.detail).has_callers_programs
         has_inputs = is_in_view or workspace is None or not workspace.withheld
+        mirror = workspace is not None and workspace.mirror
+        is_barred = mirror and submitter is not None and submitter.reads_unkept_status
         origin = Origin(
             run=run_key,
             task=record.root,
@@ -196,7 +198,8 @@ class ResultDeliveries:
             added_ns=int(record.added * 1e9),
             succeeded=run.is_good,
             had_everything=has_inputs and "nospace" not in run.detail,
-            mirror=workspace is not None and workspace.mirror,
+            mirror=mirror and not is_barred,
+            is_mirror_barred=is_barred,
             is_untrusted=run.is_untrusted,
             may_write_outside=may_write_outside(run),
             has_others=traces.has_unfinished(

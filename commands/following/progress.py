@@ -12,8 +12,8 @@ from collections import Counter, deque
 from typing import TYPE_CHECKING, Iterator
 
 from commands.following import fetches, reasons, time_left
-from commands.following.held_machines import HeldMachines
 from commands.following.causes import sending_advice
+from commands.following.held_machines import HeldMachines
 from commands.following.lookup import awaited, is_open, title
 from commands.following.task_list import TaskList
 from commands.port.call import Call

@@ -327,7 +327,6 @@ async def _input_request(
         no_send="--no-send" in options,
         has_after=bool(needs.after),
         is_dry_run="--dry-run" in options,
-        mirrors="--mirror" in options,
         staged=options.get("--staged"),
         can_mount=await machine_check.can_mount(call, call.ghost),
         umask=call.caller.umask,

@@ -16,7 +16,7 @@ from cluster.scheduling.way_choice import choose_way, has_unguarded_view
 from commands.inputs import hints
 from commands.machines import live
 from commands.port.call import Call
-from commands.port.errors import NoSuchProgram, UsageError
+from commands.port.errors import NoSuchProgram
 from commands.port.wording import lacking, listed, quoted
 from commands.software.survey import Survey
 from conditions import ConditionKind
@@ -161,11 +161,12 @@ async def settle(
     Raises NoSuchProgram if the line is certain to call a program that is nowhere.
     """
     if survey.unkept_status:
-        _object_to_status(call, needs, survey.unkept_status)
+        _warn_of_status(call, needs, survey.unkept_status)
     submitter = survey.submitter._replace(
         programs=wishes.programs,
         is_for_one_machine=wishes.is_for_one_machine,
         may_repeat=wishes.may_repeat,
+        reads_unkept_status=bool(survey.unkept_status),
     )
     workers = _permitted(call.core, needs, submitter)
     if any(has_unguarded_view(each, submitter) for each in workers):
@@ -211,15 +212,15 @@ async def settle(
     return _with_needs_of_view(needs, submitter, workers)
 
 
-def _object_to_status(call: Call, needs: Needs, words: str) -> None:
-    """Warn that tasks may select the wrong files; refuse if those would be lost."""
+def _warn_of_status(call: Call, needs: Needs, words: str) -> None:
+    """Warn that tasks may select the wrong files."""
     problem = (
         f"{quoted(words)} would examine a task's copies of your files, which have "
         "their own access times, change times and links. Use modification times, or "
         "select the files here and pass them to leoronic_map"
     )
     if needs.workspace is not None and needs.workspace.mirror:
-        raise UsageError(f"--mirror could remove the wrong files: {problem}")
+        problem = f"--mirror will remove nothing, since {problem}"
     call.err(problem)
 
 

@@ -50,6 +50,7 @@ class Origin(NamedTuple):
     is_large: bool = False  # see LargeData
     spent: Sequence[str] = ()  # the digests of its inputs that no unfinished task needs
     is_needed: bool = True  # Other tasks need a part of the result from the store.
+    is_mirror_barred: bool = False  # --mirror was given, but a removal is a problem.
 
 
 class Occupant(NamedTuple):

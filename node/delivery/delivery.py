@@ -27,7 +27,7 @@ from node.contents.content_store import (
     ContentStore,
     digest_of,
 )
-from node.contents.delivery_notes import abridged, join_notes, make_report
+from node.contents.delivery_notes import abridged, join_notes, listed, make_report
 from node.contents.filesystem import make_directories, missing_directories
 from node.contents.manifest import BadManifest, Manifest, Source
 from node.delivery import single_copies
@@ -270,6 +270,7 @@ class Deliveries:
             return DeliveryOutcome(
                 DeliveryStatus.FAILED, f"{request.directory}: {words(error)}"
             )
+        placement.problems += _barred_removals(request.origin, placement.not_removed)
         if placement.problems:
             first, *others = placement.problems + placement.notes
             if first.endswith(os.strerror(errno.ENOSPC)):
@@ -384,6 +385,16 @@ class Deliveries:
             yield from stream.pieces()
         finally:
             self._loop.call_soon(stream.close)
+
+
+def _barred_removals(origin: Origin, paths: list[str]) -> list[str]:
+    """Return the problem of a result whose removals --mirror may not apply."""
+    if not (origin.is_mirror_barred and paths):
+        return []
+    return [
+        f"--mirror could remove the wrong files, so {listed(paths)} stayed here. "
+        "Only the task's other changes were made"
+    ]
 
 
 def _shortage(top: str, manifest: Manifest, placement: ResultPlacement) -> str:
