@@ -6,7 +6,12 @@ from node.contents.filesystem import PART_PREFIX
 from tests.support.clusters.nodes import Member
 from tests.support.fakes.round_trips import tree
 from tests.support.helpers import CHECKOUT, copy_program, until
-from tests.support.versions.releases import RELEASES, SINCE_1_3, newest_in_ci
+from tests.support.versions.releases import (
+    RELEASES,
+    SINCE_1_3,
+    ends_in_ci,
+    newest_in_ci,
+)
 from tests.support.versions.updates import append, give_release
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -53,7 +58,9 @@ def kill_and_upgrade(node):
     node.start()
 
 
-@pytest.mark.parametrize("release", RELEASES[1:], ids="{0.commit}".format)
+@pytest.mark.parametrize(
+    "release", ends_in_ci(RELEASES[1:], 2), ids="{0.commit}".format
+)
 def test_the_files_of_a_killed_release_are_removed(release, tmp_path):
     with stalling_node(release) as node:
         stall(node, tmp_path)

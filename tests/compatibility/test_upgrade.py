@@ -193,7 +193,8 @@ def old_cluster(release):
 
 
 @pytest.mark.slow
-@each_release_and_place
+@pytest.mark.parametrize("env", [DEFAULT_HOME, extra({})], ids=["default", "set"])
+@each_release
 def test_a_result_that_a_ghost_could_not_report_survives_its_upgrade(old_cluster, env):
     cluster, ghost = old_cluster(1, env)
     (comrade,), ledger = cluster.nodes, cluster.ledger
