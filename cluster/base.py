@@ -92,6 +92,10 @@ class Node:
         """Return the digests that this node's store must not evict. This is a scan."""
         raise NotImplementedError
 
+    def may_be_input(self, digest: str) -> bool:
+        """Return False if no unfinished task needs a content. A ghost cannot tell."""
+        return True
+
     def holders(self, digest: str) -> list[str]:
         """Return the ids of the other nodes known to have a large content."""
         return []

@@ -534,6 +534,10 @@ class Core(Node):
                 needed.update(file.digest for file in record.needs.files)
         return needed
 
+    def may_be_input(self, digest: str) -> bool:
+        """Return whether an unfinished task needs a content."""
+        return digest in self.inputs.users
+
     def surplus_among(self, digests: set[str]) -> set[str]:
         """Return the digests that count towards the limit on kept copies.
 

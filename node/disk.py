@@ -5,8 +5,38 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import threading
+from typing import BinaryIO, Iterator
 
 PIECE_BYTES = 1 << 20  # of a file, read at once
+
+
+class PathLocks:
+    """A lock for each path, so that a disk which hangs holds up only its own files."""
+
+    def __init__(self) -> None:
+        self._busy: set[str] = set()
+        self._released = threading.Condition()
+
+    @contextlib.contextmanager
+    def held(self, path: str) -> Iterator[None]:
+        """Keep other threads away from one path."""
+        with self._released:
+            self._released.wait_for(lambda: path not in self._busy)
+            self._busy.add(path)
+        try:
+            yield
+        finally:
+            with self._released:
+                self._busy.remove(path)
+                self._released.notify_all()
+
+
+def open_unblocked(path: str) -> BinaryIO:
+    """Open a file for reading, without blocking if a FIFO has taken its place."""
+    return open(
+        path, "rb", 0, opener=lambda p, flags: os.open(p, flags | os.O_NONBLOCK)
+    )
 
 
 def attributes_of(file: str | int) -> dict[str, bytes]:

@@ -149,8 +149,9 @@ class NodeFiles:
         """Return this node's views."""
         if self._views is not None:
             return self._views
+        from node.view.caller.fetch_notes import FetchNotes
         from node.view.caller.file_source import SourceSite
-        from node.view.caller.kept_versions import FetchNotes, KeptVersions
+        from node.view.caller.kept_versions import KeptVersions
         from node.view.worker.view_keeper import ViewKeeper
         from node.view.worker.view_parts import ViewParts
         from roles.job_answers import ComradeJobAnswers, GhostJobAnswers

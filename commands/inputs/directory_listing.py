@@ -15,8 +15,8 @@ from commands.inputs.nested_calls import inherited
 from commands.port.remote_work import Json, WorkSite
 from commands.software.survey import Survey, keep_profile
 from leoronic.inputs.tree import Tree, as_task_sees, view_root
+from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.indexing import Claims, make_index
-from node.view.caller.kept_versions import FetchNotes
 from node.view.directory_index import pack_index
 from records.submitter import DIRECTORY_NAME
 

@@ -12,7 +12,7 @@ from node.contents.manifest import DIGEST, BadManifest, Kind, read_outline
 from node.contents.references import ManifestOutline
 from node.workspace.loading import load_manifest
 from node.workspace.snapshot import layers_of
-from records.digests import is_in_place
+from records.digests import is_in_place, unsalted
 from records.needs import Layer
 from records.record import Record
 
@@ -79,7 +79,7 @@ class History:
     async def is_current(self, path: str, version: str) -> bool:
         """Return whether an input of the reply has a version."""
         both = self._reply.versions.get(path, ABSENT), version
-        if both[0] == version:
+        if unsalted(both[0]) == unsalted(version):
             return True
         if not (any(map(is_in_place, both)) and all(map(DIGEST.fullmatch, both))):
             return False

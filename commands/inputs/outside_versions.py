@@ -27,7 +27,7 @@ from node.software import probing
 from node.view import entries, places
 from node.view.caller.added_names import AddedNames, NamesByFolder
 from node.view.caller.exposure import is_wide
-from node.view.caller.kept_versions import FetchNotes
+from node.view.caller.fetch_notes import FetchNotes
 from records.compat import NamedTuple
 
 WALKED_MAX = 20_000  # entries of folders, for one call

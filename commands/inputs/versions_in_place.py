@@ -10,11 +10,12 @@ import os
 from contextlib import suppress
 
 from commands.port.remote_work import Json, WorkSite
+from leoronic.inputs.file_status import stamp_of
 from node.contents.content_store import digest_of_all
 from node.contents.filesystem import unchanging_pieces
 from node.errors import FileChanged
-from node.workspace.inputs_in_place import known_hash, name_in_place
-from records.digests import is_in_place
+from node.workspace.inputs_in_place import reference_in_place
+from records.digests import is_in_place, unsalted
 
 
 def has_version(site: WorkSite, request: Json) -> Json:
@@ -23,12 +24,24 @@ def has_version(site: WorkSite, request: Json) -> Json:
     with suppress(OSError):
         full = os.path.join(os.path.realpath(directory), path)
         status = os.stat(full)
-        if is_in_place(version):
-            is_same = version == name_in_place(site.lasting_id, full, status)
-            return is_same or version in site.contents.originals.at(full, status)
-        known = known_hash(site.contents, full, status)
-        return version == (known or digest_of_all(unchanging_pieces(full)))
+        if not is_in_place(version):
+            return _has_hash(site, full, status, version)
+        now = reference_in_place(site.lasting_id, full, stamp_of(status))
+        originals = site.contents.originals
+        return unsalted(version) == unsalted(now.digest) or any(
+            os.path.samefile(each.path, full) and originals.checks.is_current(each)
+            for each in originals.references(version)[:1]
+        )
     return False
+
+
+def _has_hash(site: WorkSite, path: str, status: os.stat_result, digest: str) -> bool:
+    """Read the file only if it is not known as a delivered result."""
+    originals = site.contents.originals
+    for each in originals.at(path, status):
+        if not is_in_place(each.digest) and originals.checks.is_current(each):
+            return each.digest == digest
+    return digest == digest_of_all(unchanging_pieces(path))
 
 
 def first_changed(site: WorkSite, files: Json) -> Json:

@@ -13,7 +13,7 @@ from commands.port.remote_work import Json, WorkSite
 from leoronic.inputs.file_status import is_touched_since
 from node.contents.filesystem import status_of
 from node.software import likeness, probing, profile
-from node.view.caller.kept_versions import FetchNotes
+from node.view.caller.fetch_notes import FetchNotes
 from node.view.places import is_within
 
 

@@ -26,7 +26,7 @@ from commands.submit.outside_changes import OutsideChanges
 from commands.submit.values import Values
 from leoronic.task_options import OUTCOME, TASK_OPTIONS
 from records.compat import NamedTuple
-from records.digests import is_in_place
+from records.digests import is_in_place, unsalted
 from records.needs import LargeData, Needs, StartTime, Workspace
 from records.record import UNFINISHED, Label, NewTask, Record, State
 from records.submitter import Submitter
@@ -148,14 +148,14 @@ async def _without_other_cuts(
 
     In one job with the new pieces, their outputs would overlap.
     """
-    digests = {piece.digest for piece in values.pieces}
+    digests = {unsalted(piece.digest) for piece in values.pieces}
     if not digests:
         return earlier, []
     same = lookup.listing(call)
     unfinished = []
     for record in earlier:
         piece = record.needs.piece
-        if piece and piece.digest in digests:
+        if piece and unsalted(piece.digest) in digests:
             same.append(record)
         elif piece and piece.name == values.pieces[0].name:
             unfinished += [record] if record.state in UNFINISHED else []
@@ -308,7 +308,9 @@ class _Comparison:
 
 def _without_inputs(needs: Needs) -> Needs:
     workspace = needs.workspace or Workspace()
-    kept = Workspace(stdin=workspace.stdin, env=workspace.env, mirror=workspace.mirror)
+    kept = Workspace(
+        stdin=unsalted(workspace.stdin), env=workspace.env, mirror=workspace.mirror
+    )
     start = StartTime(needs.start.text) if needs.start else None
     needs = needs._replace(typed="", merges_output=False, start=start, data=LargeData())
     needs = needs._replace(halt=bool(needs.halt))

@@ -142,6 +142,7 @@ class ContentStore:
         self.lost_outputs = 0  # how many were evicted, for the doctor
         # Set by the owner, and called in threads.
         self.needed: Callable[[], set[str]] = lambda: set(self.held)
+        self.may_be_input: Callable[[str], bool] = lambda digest: True  # of a live task
         self.unread: Callable[[], set[str]] = set  # outputs that a command waits for
         self.make_more_room: Callable[[int, float], None] = lambda size, age_s: None
         self.shed_cache: Callable[[int], None] = lambda size: None  # that of views
@@ -196,15 +197,14 @@ class ContentStore:
 
     @contextlib.contextmanager
     def opened(self, digest: str) -> Iterator[BinaryIO]:
-        """Open a content. Leaving raises OSError if the user's file was disturbed."""
+        """Open a content. Leaving raises OSError if the user's file has changed."""
         if os.path.exists(self.path(digest)):
             self.touch(digest)
             with open(self.path(digest), "rb", 0) as stored:
                 yield stored
         else:
-            with self.originals.opened(digest) as (file, check):
+            with self.originals.opened(digest) as file:
                 yield file
-                check()
 
     def restore(self, digest: str) -> None:
         """Copy a content into the store, if only a user's files have it."""

@@ -129,11 +129,6 @@ def link_version(target: str) -> str:
     return "link " + sha256(os.fsencode(target)).hexdigest()
 
 
-def stat_version(size: int, time_ns: int) -> str:
-    """Return the version of a file whose bytes the task never had."""
-    return f"stat {size} {time_ns}"
-
-
 def is_link_version(version: str) -> bool:
     """Return whether a version is that of a link."""
     return version.startswith("link ")

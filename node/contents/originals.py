@@ -2,7 +2,8 @@
 
 The node reports them like any other content, so they are planned, sent and passed on in
 the same way. It takes no lock, lease or link. Instead it looks at the file before it
-reads, and after each piece. Once a file has changed, the content is reported as gone.
+reads, and after each piece (reference_checks.py). Once a file has changed, the content
+is reported as gone.
 
 Everything here may block, also on the user's disk.
 """
@@ -11,17 +12,21 @@ from __future__ import annotations
 
 import errno
 import os
+from collections import deque
 from contextlib import contextmanager, suppress
 from hashlib import sha256
 from typing import BinaryIO, Callable, Iterable, Iterator, Sequence
 
+from leoronic.inputs.file_status import hides_edits, is_undisturbed, stamp_of
+from node.contents.reference_checks import LOOKS_MAX, TOUCHED, ReferenceChecks
 from node.contents.references import ManifestOutline, Reference, ReferenceTable
-from node.disk import PIECE_BYTES
+from node.contents.seen_bytes import SeenBytes
+from node.disk import PIECE_BYTES, open_unblocked
 from node.errors import FileChanged
 from records.digests import is_in_place
 
-OUR_FAULTS = errno.EMFILE, errno.ENFILE, errno.ENOMEM  # These say nothing of a file.
-TOUCHED = "its status changed while it was read"
+# These say nothing about whether a file has changed.
+OUR_FAULTS = errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOSPC, errno.EAGAIN
 
 
 class Originals:
@@ -34,6 +39,7 @@ class Originals:
         on_changed: Callable[[str, str], object],
     ) -> None:
         self.table = ReferenceTable(home)
+        self.checks = ReferenceChecks(self.table)
         # All that it knows of and that records name -> the size, or 0 if unreadable.
         self.sizes: dict[str, int] = {}
         self._on_found = on_found
@@ -69,6 +75,8 @@ class Originals:
     def remove(self, digests: Iterable[str]) -> None:
         """Forget contents. No file is touched."""
         known = [each for each in digests if self.sizes.pop(each, None) is not None]
+        for digest in known:
+            self.checks.forget(digest)
         if known:
             with suppress(OSError):  # The next start removes them.
                 self.table.remove(known)
@@ -102,82 +110,124 @@ class Originals:
         outline = self.outline(digest)
         return outline is not None and outline.paths is not None
 
-    def at(self, path: str, status: os.stat_result) -> set[str]:
-        """Return the contents that a file with some status stands for."""
+    def at(self, path: str, status: os.stat_result) -> list[Reference]:
+        """Return the references to a file that have its size and time."""
         alike = self.table.like(status) if self.sizes else []
-        return {
-            each.digest
+        return [
+            each
             for each in alike
-            if each.describes(path, status)
-            and (
-                each.path == path
-                or os.path.realpath(each.path) == os.path.realpath(path)
-            )
-        }
+            if each.path == path
+            or os.path.realpath(each.path) == os.path.realpath(path)
+        ]
 
-    def locate(self, digest: str) -> tuple[str, os.stat_result]:
+    def locate(self, digest: str) -> tuple[Reference, os.stat_result]:
         """Return a content's file and its status. Raises FileChanged or OSError."""
-        reference, status = self._find(digest)
-        return reference.path, status
-
-    def _find(self, digest: str) -> tuple[Reference, os.stat_result]:
         references = self.references(digest)
         if not references and is_in_place(digest) and self.has(digest):
             raise self._changed(digest, digest)  # The table was damaged.
         if not references:
             raise FileNotFoundError(errno.ENOENT, "a stored file is missing", digest)
         for reference in references:
-            with suppress(OSError):
-                status = os.stat(reference.path)
-                if reference.describes(reference.path, status):
-                    if not reference.owner:  # Its disk may have been plugged in again.
-                        self._note_found(digest, reference.content_bytes)
-                    return reference, status
+            try:
+                status = self.checks.readable(reference)
+            except OSError as error:
+                if error.errno in OUR_FAULTS:
+                    raise
+                continue
+            if status is not None:
+                if not reference.owner:  # Its disk may have been plugged in again.
+                    self._note_found(digest, reference.content_bytes)
+                if not is_undisturbed(reference.latest, status):
+                    reference = self.table.reloaded(reference)
+                return reference, status
         raise self._changed(digest, references[-1].path)
 
     # --- reading ----------------------------------------------------------------------
 
     @contextmanager
-    def opened(self, digest: str) -> Iterator[tuple[BinaryIO, Callable[[], None]]]:
-        """Yield a content's file, and a check that must follow what is read from it.
-
-        The check raises FileChanged, or BlockingIOError if a new attempt may succeed.
-        """
-        path, before = self.locate(digest)
-        with self._blaming(digest, path):
-            file = _open(path)
-
-        def check() -> None:
-            if look_at(os.fstat(file.fileno())) != look_at(before):
-                self.locate(digest)
-                raise BlockingIOError(errno.EAGAIN, TOUCHED)
-
+    def opened(self, digest: str) -> Iterator[BinaryIO]:
+        """Open a content's file for copying. Leaving raises FileChanged or OSError."""
+        reference, before = self.locate(digest)
+        is_unread = reference.seen is not None and bool(
+            SeenBytes(reference.seen).gaps(0, before.st_size)
+        )
+        if is_unread or hides_edits(before):
+            deque(self.pieces(digest), 0)  # This takes its checksum, or compares it.
+        with self._blaming(digest, reference.path):
+            file = open_unblocked(reference.path)
         with file:
-            yield file, check
+            yield file
+            if not is_undisturbed(stamp_of(before), os.fstat(file.fileno())):
+                if self.locate(digest)[0].is_mixed:
+                    raise BlockingIOError(errno.EAGAIN, TOUCHED)
 
     def pieces(self, digest: str) -> Iterator[bytes]:
-        """Yield a content, of which no piece is from another version; see `opened`."""
+        """Yield a content, which is complete only if all of it is from one version.
+
+        Raises FileChanged, or BlockingIOError if a new attempt may succeed.
+        """
         outline = self.outline(digest)
         if outline is not None and outline.paths is not None:
             yield from self._manifest_pieces(digest, outline)
             return
-        reference, _ = self._find(digest)
-        path = reference.path
+        reference, status = self.locate(digest)
         summary = None if is_in_place(digest) else sha256()
-        with self.opened(digest) as (file, check):
-            for start, stop in reference.ranges:
-                file.seek(start)
-                while file.tell() < stop:
-                    with self._blaming(digest, path):
-                        piece = file.read(min(PIECE_BYTES, stop - file.tell()))
-                    check()
-                    if not piece:
-                        raise self._changed(digest, path)
-                    if summary is not None:
-                        summary.update(piece)
-                    yield piece
+        fresh = SeenBytes() if summary is None and hides_edits(status) else None
+        parts = (
+            (offset, min(PIECE_BYTES, stop - offset))
+            for start, stop in reference.ranges
+            for offset in range(start, stop, PIECE_BYTES)
+        )
+        for file, offset, piece in self._read(reference, parts):
+            if summary is not None:
+                summary.update(piece)
+            if fresh is not None:
+                fresh.add(offset, piece)
+                is_last = offset + len(piece) == reference.ranges[-1][1]
+                if is_last and not self.checks.agrees(reference, file, fresh):
+                    raise self._changed(digest, reference.path)
+            yield piece
         if summary is not None and summary.hexdigest() != digest:
-            raise self._changed(digest, path)
+            raise self._changed(digest, reference.path)
+
+    def part(self, digest: str, offset: int, size: int) -> bytes:
+        """Return up to so many bytes of a whole file. Raises as `pieces` does."""
+        reference, _ = self.locate(digest)
+        size = min(size, reference.added.size - offset)
+        if reference.stop or size <= 0:
+            raise FileChanged(digest, reference.path)
+        return b"".join(data for _, _, data in self._read(reference, [(offset, size)]))
+
+    def _read(
+        self, reference: Reference, parts: Iterable[tuple[int, int]]
+    ) -> Iterator[tuple[BinaryIO, int, bytes]]:
+        """Yield parts with their open file and offset, each noted as read."""
+        digest = reference.digest
+        remaining = iter(parts)
+        part = next(remaining, None)
+        looks = 0  # since the last part
+        while looks < LOOKS_MAX:
+            looks += 1
+            with self._blaming(digest, reference.path):
+                file = open_unblocked(reference.path)
+            with file:
+                while part is not None:
+                    offset, size = part
+                    with self._blaming(digest, reference.path):
+                        data = os.pread(file.fileno(), size, offset)
+                        if not self.checks.note_read(reference, file, offset, data):
+                            break
+                    if len(data) < size:
+                        raise self._changed(digest, reference.path)
+                    yield file, offset, data
+                    part = next(remaining, None)
+                    looks = 0
+            if part is None:
+                return
+            reference, _ = self.locate(digest)
+            if reference.is_mixed:
+                break
+        raise BlockingIOError(errno.EAGAIN, TOUCHED)
 
     def _manifest_pieces(
         self, digest: str, outline: ManifestOutline
@@ -187,7 +237,7 @@ class Originals:
         yield MAGIC
         for entry, path in zip(read_outline(outline).inline(), outline.paths or ()):
             summary = sha256()
-            with self._blaming(digest, path), _open(path) as file:
+            with self._blaming(digest, path), open_unblocked(path) as file:
                 for start in range(0, entry.size, PIECE_BYTES):
                     piece = file.read(min(PIECE_BYTES, entry.size - start)) or b""
                     summary.update(piece)
@@ -207,15 +257,3 @@ class Originals:
             if error.errno in OUR_FAULTS:
                 raise
             raise self._changed(digest, path) from None
-
-
-def look_at(status: os.stat_result) -> tuple[int, ...]:
-    """Return what stays the same while nothing at all happens to an open file."""
-    return status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns
-
-
-def _open(path: str) -> BinaryIO:
-    """Open a file for reading, without blocking if a FIFO has taken its place."""
-    return open(
-        path, "rb", 0, opener=lambda p, flags: os.open(p, flags | os.O_NONBLOCK)
-    )

@@ -2,10 +2,7 @@
 
 An input that is read in place is one, and so is a delivered result. An *outline* is
 what remains of a manifest without the bytes of its files. Everything here may block.
-
-A file counts as unchanged while it has its inode, size and times. If only the time of
-its last status change is new, another mode, owner, count of links or extended attribute
-must explain that. Otherwise it may have been edited, with its old time restored.
+reference_checks.py decides whether such a file is unchanged.
 """
 
 from __future__ import annotations
@@ -13,15 +10,14 @@ from __future__ import annotations
 import errno
 import os
 import sqlite3
-import stat
 import threading
 from contextlib import contextmanager
-from hashlib import sha256
 from typing import Iterable, Iterator, Sequence
 
-from leoronic.inputs.file_status import hides_edits
-from node.disk import attributes_of, discard, no_space
+from leoronic.inputs.file_status import Stamp, stamp_of
+from node.disk import discard, no_space
 from records.compat import NamedTuple
+from records.digests import is_in_place, unsalted
 
 FILE_NAME = "references.db"
 SETUP = """
@@ -38,8 +34,17 @@ SETUP = """
     CREATE INDEX IF NOT EXISTS by_owner ON files (owner) WHERE owner != '';
     CREATE INDEX IF NOT EXISTS by_time ON files (modified_ns, size);
     CREATE TABLE IF NOT EXISTS outlines (digest PRIMARY KEY, size, tail, paths);
+    CREATE TABLE IF NOT EXISTS reads (
+        digest PRIMARY KEY, latest_ns, latest_inode, seen, marks, is_mixed
+    ) WITHOUT ROWID;
 """
-NUMBERS = 2**63  # SQLite has no larger ones, but inode numbers and times may be.
+# The table `reads` is for files in place. Only format 6 uses the column `attributes`.
+SELECT = """
+    SELECT digest, owner, path, size, modified_ns, changed_ns, inode,
+        ifnull(latest_ns, changed_ns), ifnull(latest_inode, inode),
+        header_bytes, start, stop, seen, ifnull(marks, ''), ifnull(is_mixed, 0)
+    FROM files LEFT JOIN reads USING (digest) WHERE
+"""
 
 
 class Reference(NamedTuple):
@@ -48,39 +53,27 @@ class Reference(NamedTuple):
     digest: str
     owner: str  # if no record names the content: the manifest that does
     path: str
-    size: int
-    modified_ns: int
-    changed_ns: int
-    inode: int
-    attributes: str  # a hash of all else that moves `changed_ns`
+    added: Stamp
+    latest: Stamp  # with which the contents were last found equal
     # If the content is only a piece: the file's first bytes, and then a later range.
     header_bytes: int = 0
     start: int = 0
     stop: int = 0  # 0: it is the whole file
+    # For a file in place, as texts of seen_bytes.py: all that has been read of it, and
+    # the bytes before a piece's cuts. A reference of format 6 has neither.
+    seen: str | None = None
+    marks: str = ""
+    is_mixed: bool = False  # Its readers may have seen several versions.
 
     @property
     def ranges(self) -> tuple[tuple[int, int], ...]:
         """Where in the file the parts of the content start and stop."""
-        return (0, self.header_bytes), (self.start, self.stop or self.size)
+        return (0, self.header_bytes), (self.start, self.stop or self.added.size)
 
     @property
     def content_bytes(self) -> int:
-        """The size of the content; `size` is that of the file."""
+        """The size of the content."""
         return sum(stop - start for start, stop in self.ranges)
-
-    def describes(self, file: str | int, status: os.stat_result) -> bool:
-        """Return whether a file with some status still has the content."""
-        size, modified_ns, changed_ns, inode = _numbers(status)
-        is_alike = (size, modified_ns) == (self.size, self.modified_ns)
-        if not (is_alike and stat.S_ISREG(status.st_mode)):
-            return False
-        if inode == self.inode:
-            if (
-                changed_ns == self.changed_ns
-                or _summary(file, status) != self.attributes
-            ):
-                return True
-        return changed_ns <= self.changed_ns and hides_edits(status)
 
 
 class ManifestOutline(NamedTuple):
@@ -93,17 +86,8 @@ class ManifestOutline(NamedTuple):
 
 def reference_to(path: str, status: os.stat_result, digest: str) -> Reference:
     """Describe a file that has a content now."""
-    return Reference(digest, "", path, *_numbers(status), _summary(path, status))
-
-
-def _numbers(status: os.stat_result) -> tuple[int, int, int, int]:
-    times = status.st_mtime_ns % NUMBERS, status.st_ctime_ns % NUMBERS
-    return (status.st_size, *times, status.st_ino % NUMBERS)
-
-
-def _summary(file: str | int, status: os.stat_result) -> str:
-    numbers = status.st_mode, status.st_uid, status.st_gid, status.st_nlink
-    return sha256(ascii((numbers, attributes_of(file))).encode()).hexdigest()[:12]
+    stamp = stamp_of(status).reduced()
+    return Reference(digest, "", path, stamp, stamp)
 
 
 class ReferenceTable:
@@ -131,14 +115,58 @@ class ReferenceTable:
             return dict(row for query in queries for row in database.execute(query))
 
     def add(self, references: Iterable[Reference], is_synced: bool) -> None:
-        """Store references, in place of earlier ones to the same content and file."""
+        """Store references, in place of earlier ones to the same content and file.
+
+        What has been read of a content stays noted.
+        """
         with self._transaction(is_synced) as database:
-            for digest, owner, path, *look in references:
-                key = digest, owner, os.fsencode(path)
+            for each in references:
+                key = each.digest, each.owner, os.fsencode(each.path)
                 same = "digest = ? AND +owner = ? AND path = ?"
                 database.execute("DELETE FROM files WHERE " + same, key)
-                insert = "INSERT INTO files VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
-                database.execute(insert, (*key, *look))
+                insert = "INSERT INTO files VALUES (?, ?, ?, ?, ?, ?, ?, '', ?, ?, ?)"
+                piece = each.header_bytes, each.start, each.stop
+                database.execute(insert, (*key, *each.added, *piece))
+                if each.seen is not None:
+                    _write_reads(database, "INSERT OR IGNORE", each)
+
+    def update(self, references: Iterable[Reference]) -> None:
+        """Store the latest status of some files, and what has been read of them."""
+        renew = (
+            "UPDATE files SET changed_ns = ?, inode = ? WHERE digest = ? AND path = ?"
+        )
+        with self._transaction() as database:
+            for each in references:
+                if is_in_place(each.digest):
+                    _write_reads(database, "REPLACE", each)
+                else:
+                    key = each.digest, os.fsencode(each.path)
+                    database.execute(renew, (*each.latest[2:], *key))
+
+    def reloaded(self, reference: Reference) -> Reference:
+        """Return a reference as it is now. Raises FileNotFoundError if it is gone."""
+        key = reference.digest, os.fsencode(reference.path)
+        for found in self._select("digest = ? AND path = ? LIMIT 1", *key):
+            return found
+        raise FileNotFoundError(errno.ENOENT, "a stored file is missing", key[0])
+
+    def named_like(self, digest: str) -> list[Reference]:
+        """Return the references whose names differ from one only in their salt."""
+        start = unsalted(digest)
+        return self._select("digest BETWEEN ? AND ?", start, start + "g")
+
+    def pieces_beside(self, piece: Reference) -> list[Reference]:
+        """Return all pieces that were cut from the same version of a file."""
+        condition = "size = ? AND modified_ns = ? AND changed_ns = ? AND inode = ?"
+        found = self._select(condition + " AND stop", *piece.added)
+        return [each for each in found if each.path == piece.path]
+
+    def piece_like(self, whole: Reference) -> Reference | None:
+        """Return the newest piece of a file with the same path, size and time."""
+        condition = "size = ? AND modified_ns = ? AND path = ? AND stop"
+        values = (*whole.added[:2], os.fsencode(whole.path))
+        found = self._select(condition + " ORDER BY files.rowid DESC LIMIT 1", *values)
+        return found[0] if found else None
 
     def of(self, digest: str) -> list[Reference]:
         """Return the references to a content."""
@@ -151,13 +179,20 @@ class ReferenceTable:
     def like(self, status: os.stat_result) -> list[Reference]:
         """Return the references to whole files with this size and time."""
         return self._select(
-            "size = ? AND modified_ns = ? AND NOT stop", *_numbers(status)[:2]
+            "size = ? AND modified_ns = ? AND NOT stop", *stamp_of(status).reduced()[:2]
         )
 
     def _select(self, condition: str, *values: object) -> list[Reference]:
         with self._transaction() as database:
-            rows = database.execute("SELECT * FROM files WHERE " + condition, values)
-            return [Reference(a, b, os.fsdecode(path), *c) for a, b, path, *c in rows]
+            rows = database.execute(SELECT + condition, values).fetchall()
+        found = []
+        for digest, owner, path, size, modified_ns, *rest in rows:
+            added = Stamp(size, modified_ns, *rest[:2])
+            latest = Stamp(size, modified_ns, *rest[2:4])
+            found.append(
+                Reference(digest, owner, os.fsdecode(path), added, latest, *rest[4:])
+            )
+        return found
 
     def add_outline(self, digest: str, outline: ManifestOutline) -> None:
         """Store an outline. One without paths replaces no other."""
@@ -183,12 +218,17 @@ class ReferenceTable:
         """Remove all that is known about contents of the `listing`."""
         rows = [[digest] for digest in digests]
         with self._transaction() as database:
+            query = "SELECT digest FROM files WHERE owner = ? AND owner != ''"
+            owned = [each for row in rows for each in database.execute(query, row)]
             for which in (
                 "files WHERE digest = ? AND owner = ''",
                 "files WHERE owner = ? AND owner != ''",
                 "outlines WHERE digest = ?",
             ):
                 database.executemany("DELETE FROM " + which, rows)
+            unused = "NOT EXISTS (SELECT * FROM files WHERE digest = reads.digest)"
+            statement = "DELETE FROM reads WHERE digest = ? AND " + unused
+            database.executemany(statement, rows + owned)
 
     @contextmanager
     def _transaction(self, is_synced: bool = False) -> Iterator[sqlite3.Connection]:
@@ -217,3 +257,9 @@ class ReferenceTable:
         if is_damaged:
             discard(self._path)
             discard(self._path + "-wal")
+
+
+def _write_reads(database: sqlite3.Connection, verb: str, reference: Reference) -> None:
+    reads = reference.seen, reference.marks, reference.is_mixed
+    values = (reference.digest, *reference.latest[2:], *reads)
+    database.execute(verb + " INTO reads VALUES (?, ?, ?, ?, ?, ?)", values)

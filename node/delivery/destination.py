@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
-import threading
-from contextlib import contextmanager, suppress
-from typing import Iterator
+from contextlib import suppress
 
 from leoronic.inputs.tree import real_path
 from node.contents import sqlite_files
@@ -18,11 +16,12 @@ from node.contents.manifest import (
     Kind,
     is_link_version,
     link_version,
-    stat_version,
 )
 from node.contents.protected import Protected
+from node.contents.unsent_versions import has_unsent_version
 from node.delivery.journal import Journal
 from node.delivery.writers import Writers
+from node.disk import PathLocks
 from node.view.caller.kept_versions import KeptVersions
 from records.digests import is_in_place
 
@@ -42,35 +41,22 @@ class DeliverySite:
         self.kept = kept
         self.contents = contents
         self.writers = Writers()
-        self._busy: set[str] = set()
-        self._released = threading.Condition()
+        # It keeps other deliveries, as to a parent directory, away from one path.
+        self.locked = PathLocks().held
 
-    @contextmanager
-    def locked(self, path: str) -> Iterator[None]:
-        """Keep other deliveries, as to a parent directory, away from one path."""
-        with self._released:
-            self._released.wait_for(lambda: path not in self._busy)
-            self._busy.add(path)
-        try:
-            yield
-        finally:
-            with self._released:
-                self._busy.remove(path)
-                self._released.notify_all()
-
-    def matches_status(self, base: str, path: str, status: os.stat_result) -> bool:
-        """Return whether a file is the one that a result knows only by its status."""
-        is_equal = base == stat_version(status.st_size, status.st_mtime_ns)
+    def is_unhashed_base(self, base: str, path: str, status: os.stat_result) -> bool:
+        """Return whether a file is as a task saw it, if it was unsent or in place."""
+        is_equal = has_unsent_version(base, path, status)
         if is_in_place(base):
+            originals = self.contents.originals
             with suppress(OSError):
-                references = self.contents.originals.references(base)
-                status = os.stat(path)
-                is_equal = any(each.describes(path, status) for each in references)
+                for reference in originals.references(base)[:1]:
+                    is_equal = originals.checks.is_intact(reference, path)
         return is_equal and not sqlite_files.has_log(path)
 
     def is_as_given(self, base: str, path: str, status: os.stat_result) -> bool:
         """Return whether a path has the version that a task was given there."""
-        if self.matches_status(base, path, status):
+        if self.is_unhashed_base(base, path, status):
             return True
         return not is_in_place(base) and version_as_sent(path, status, base) == base
 

@@ -399,7 +399,7 @@ class ResultPlacement:
             return Action.CONFINE if is_barred else Action.YIELD_AT_LINK
         if entry.version == entry.base and has_log(full, status):
             return Action.REFRESH  # The task has only read it, whatever came since.
-        is_base = arrival.site.matches_status(entry.base, full, status)
+        is_base = arrival.site.is_unhashed_base(entry.base, full, status)
         occupant = self._occupant(staged, status, is_base)
         if is_base:
             entry = entry._replace(base=occupant.version)

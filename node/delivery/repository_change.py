@@ -29,8 +29,8 @@ from node.contents.manifest import (
     Manifest,
     Reach,
     parents,
-    stat_version,
 )
+from node.contents.unsent_versions import has_unsent_version
 from node.delivery.arrival import Arrival
 from node.delivery.conflicts import Action
 from node.delivery.destination import has_entry, version_at
@@ -347,7 +347,7 @@ def _may_create(full: str) -> bool:
 
 
 def _is_as_given(entry: Entry, full: str, status: os.stat_result) -> bool:
-    if entry.base == stat_version(status.st_size, status.st_mtime_ns):
+    if has_unsent_version(entry.base, full, status):
         return not sqlite_files.log_size(full)
     if entry.listing and stat.S_ISREG(status.st_mode):
         return entry.listing == git_index.listing_at(full)

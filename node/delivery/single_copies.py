@@ -22,6 +22,7 @@ from node.contents.manifest import BadManifest, Entry, Manifest, outline_of
 from node.contents.references import reference_to
 from node.delivery.staging import create_temporary
 from node.disk import attributes_of, discard
+from node.errors import FileChanged
 from records.compat import NamedTuple
 from records.digests import is_in_place
 
@@ -116,20 +117,25 @@ def keep_for_tasks(
 
     Without room for it, the tasks that need it fail and name it.
     """
-    digests = []
+    originals = contents.originals
+    references = []
     with suppress(OSError):
         if stat.S_ISREG(status.st_mode):
-            digests = list(filter(is_in_place, contents.originals.at(path, status)))
-        for digest in digests:
-            named_as = {
-                r.owner or r.digest for r in contents.originals.references(digest)
-            }
-            if digest in contents.held or named_as.issubset(spent):
+            references = [
+                e for e in originals.at(path, status) if is_in_place(e.digest)
+            ]
+        for each in references:
+            digest = each.digest
+            name = each.owner or digest
+            is_needed = contents.may_be_input(name) or contents.is_fresh(name)
+            if digest in contents.held or name in spent or not is_needed:
                 continue
             may_move = is_leaving and os.lstat(path).st_nlink == 1
+            may_move = may_move and originals.checks.is_intact(each, path)
             if not (may_move and _link_into(contents, path, digest)):
-                contents.keep_as(digest, contents.pieces(digest), status.st_size)
-    return bool(digests)
+                with suppress(FileChanged):  # That job had another version.
+                    contents.keep_as(digest, contents.pieces(digest), status.st_size)
+    return bool(references)
 
 
 def _link_into(contents: ContentStore, path: str, digest: str) -> bool:

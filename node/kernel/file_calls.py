@@ -10,6 +10,10 @@ import struct
 FICLONE = 0x40049409  # the ioctl that makes a reflink; fcntl names it since 3.12
 LONG_BYTES = struct.calcsize("l")
 FS_IOC_GETVERSION = 0x80007601 | LONG_BYTES << 16
+VERSION_BYTES_MAX = 16383  # No ioctl can return more.
+GET_SERVED_VERSION = (
+    0x80004CF0 | VERSION_BYTES_MAX << 16
+)  # Only a view's server has it.
 
 
 def reflink(source_fd: int, target_fd: int) -> None:
@@ -23,6 +27,13 @@ def generation_of(fd: int) -> bytes:
         return fcntl.ioctl(fd, FS_IOC_GETVERSION, bytes(LONG_BYTES)).rstrip(b"\0")
     except OSError:
         return b""
+
+
+def ask_served_version(path: str) -> str:
+    """Ask a view's server for the version of one of its files. Raises OSError."""
+    buffer = bytearray(VERSION_BYTES_MAX)
+    with open(path, "rb", 0) as file:
+        return buffer[: fcntl.ioctl(file, GET_SERVED_VERSION, buffer)].decode("ascii")
 
 
 def is_lease_refused(path: str) -> bool | None:

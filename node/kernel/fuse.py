@@ -80,6 +80,7 @@ _NUMBERS = {
     int(Opcode.READ): struct.Struct("=8xQI"),  # offset, size
     int(Opcode.READDIR): struct.Struct("=8xQI"),
     int(Opcode.INIT): struct.Struct("=4xI4xI"),  # minor version, flags
+    int(Opcode.IOCTL): struct.Struct("=12xI"),  # the command
     int(Opcode.INTERRUPT): struct.Struct("=Q"),  # the request
 }
 
@@ -120,6 +121,11 @@ def greeting(request: KernelRequest, ahead_bytes: int) -> bytes:
 def opened() -> bytes:
     """Return the body of the answer to OPEN."""
     return struct.pack("=8xI4x", KEEP_CACHE)
+
+
+def ioctl_result(data: bytes) -> bytes:
+    """Return the body of the answer to IOCTL. The call returns the size of the data."""
+    return struct.pack("=i12x", len(data)) + data
 
 
 def stored(node: int, offset: int, data: bytes) -> bytes:

@@ -26,8 +26,8 @@ from node.contents.manifest import (
     check_path,
     index_by_path,
     open_source,
-    stat_version,
 )
+from node.contents.unsent_versions import stat_version
 from node.errors import MALFORMED
 
 if TYPE_CHECKING:

@@ -3,7 +3,8 @@
 node/view/worker/lending.py says what a lent input is.
 
 The server examines a user's file after each read. A layer that refers to the file does
-not, so a run at home counts only if nothing has happened to it from start to end.
+not, so a run at home counts only if nothing has happened to it from start to end, or if
+its checksum shows that it has not been edited (home_checksums.py).
 
 Everything here may block, so it runs in the thread of the run's slot.
 """
@@ -11,20 +12,29 @@ Everything here may block, so it runs in the thread of the run's slot.
 from __future__ import annotations
 
 import os
-from typing import Iterator, Mapping
+import time
+from contextlib import suppress
+from typing import Collection, Iterator, Mapping
 
-from leoronic.inputs.file_status import is_as_written
+from leoronic.inputs.file_status import hides_edits, is_as_written, is_undisturbed
 from node.contents.content_store import ContentStore
 from node.contents.filesystem import status_of
 from node.contents.manifest import Entry
-from node.contents.originals import look_at
+from node.contents.references import Reference
 from node.errors import FileChanged
+from node.futures import NEVER
+from node.running.interfaces import FinishedRun
+from node.runs.home_checksums import HomeChecksums
 from node.runs.lacks import void_by_touch
 from node.view.entries import AT_CALLER
 from node.view.worker import lending
 from node.view.worker.known_jobs import KnownJob
+from records.digests import is_in_place
 from records.ended import INPUT_CHANGED, Lack, Void
 from records.record import Record
+
+# Of a larger file that all tasks share, they probably read only parts.
+SHARED_BYTES_MAX = 256 << 20
 
 
 class LentInputs:
@@ -52,7 +62,8 @@ class LentInputs:
         self._in_place = self.unstored if job.caller.is_here else {}
         self._changed: set[str] = set()  # paths that had changed before the start
         self._direct: dict[Entry, str] = {}  # the user's files in a layer: real paths
-        self._looks: dict[str, tuple[int, ...]] = {}  # their status at the start
+        self._references: dict[str, Reference] = {}  # by path, as at the start
+        self._checksums = HomeChecksums(contents.originals.checks)
 
     def begin(self, first: Record, shown: str) -> Void | None:
         """Check the inputs; return why the first run is void, if one has changed.
@@ -60,24 +71,31 @@ class LentInputs:
         `shown` is where the server shows the directory. Raises OSError if an input is
         missing there, so that the run has to start again with copies.
         """
-        found = {}
+        originals = self._contents.originals
         for path, entry in self._in_place.items():
             try:
-                found[entry] = self._contents.originals.locate(entry.digest)
+                self._references[path], _ = originals.locate(entry.digest)
+                self._checksums.add(self._references[path])
             except FileChanged:
                 self._changed.add(path)
+        found = [self._in_place[path] for path in self._references]
         if not (self._is_all or self._job.index.scope.caseless):
             for entry in lending.worth_a_layer(found):
-                full, status = found[entry]
-                self._direct[entry] = os.path.realpath(full)
-                self._looks[entry.path] = look_at(status)
+                self._direct[entry] = os.path.realpath(
+                    self._references[entry.path].path
+                )
         for path, entry in self._lent.items():
             if path in self._changed or lending.is_as_listed(entry, self._job.index):
                 continue
             if not is_as_written(f"{shown}/{path}", entry.size, entry.time_ns):
                 self._job.hides_inputs = True
                 raise OSError(f"its view lacks {path}, so it gets a copy")
+        self._checksums.start([e.digest for e in found if not _is_sampled(e, first)])
         return self.void_of(first) if self._changed else None
+
+    def close(self) -> None:
+        """Stop reading the inputs. Does not block."""
+        self._checksums.stop()
 
     def steps(self) -> list[list[str]]:
         """Return the steps that precede the directory's overlay. Does not block.
@@ -95,20 +113,57 @@ class LentInputs:
         """Return why a run does not count, if a file in place is not as it was."""
         for path, entry in self._named_by(record):
             try:
-                look = look_at(self._contents.originals.locate(entry.digest)[1])
+                self._contents.originals.locate(entry.digest)
+            except BlockingIOError:
+                return void_by_touch(path, record)
             except FileChanged:
                 # If a delivery has replaced the file, it has kept it in the store.
                 if entry.digest not in self._contents.held:
                     return Void(Lack.VERSION, INPUT_CHANGED.format(path))
-                look = ()
-            if path in self._changed or look != self._looks.get(path, look):
+            if path in self._changed or (
+                entry in self._direct and self._is_doubtful(entry)
+            ):
                 return void_by_touch(path, record)
         for entry, real in self._direct.items():  # It may have read a neighbour's.
             status = status_of(real)
-            before = self._looks[entry.path]
-            if status and status.st_ino == before[0] and look_at(status) != before:
+            inode = self._references[entry.path].latest.inode
+            if status and status.st_ino == inode and self._is_doubtful(entry):
                 return void_by_touch(entry.path, record)
         return None
+
+    def note_reads(self, run: FinishedRun, written: Collection[str]) -> Void | None:
+        """Complete the checksums for a run that has replaced or removed some paths.
+
+        Returns why it is void, if nothing can show which version it has replaced.
+        """
+        used = dict(self._named_by(run.record))
+        used.update((p, self._in_place[p]) for p in written if p in self._in_place)
+        until = time.monotonic() + run.took_s  # A longer reading is not worth it.
+        for number, path in enumerate(p for p in used if p in self._references):
+            entry = used[path]
+            reference = self._references[path]
+            if not _is_sampled(entry, run.record):
+                if path in written and _will_be_unsure(reference):
+                    self._checksums.finish(entry.digest, NEVER)
+                elif not number or time.monotonic() < until:
+                    self._checksums.finish(entry.digest, until)
+            if not self._checksums.is_whole(entry.digest):
+                is_kept = entry.digest in self._contents.held
+                if path in written and not is_kept and self._is_doubtful(entry):
+                    return void_by_touch(path, run.record)
+                with suppress(OSError):  # No note at all is safe too.
+                    self._contents.originals.checks.note_unchecked_read(reference)
+        return None
+
+    def _is_doubtful(self, entry: Entry) -> bool:
+        """Return whether a file may have had other contents since the start."""
+        reference = self._references[entry.path]
+        with suppress(OSError):
+            if is_undisturbed(reference.latest, os.stat(reference.path)):
+                return False
+            if self._checksums.is_whole(entry.digest) or not is_in_place(entry.digest):
+                return not self._contents.originals.checks.readable(reference)
+        return True
 
     def _named_by(self, record: Record) -> Iterator[tuple[str, Entry]]:
         """Yield the files in place that a task has as inputs."""
@@ -116,3 +171,18 @@ class LentInputs:
         for path in self._in_place if record.needs.data.unlisted_bytes else paths:
             if path in self._in_place:
                 yield path, self._in_place[path]
+
+
+def _is_sampled(entry: Entry, record: Record) -> bool:
+    return entry.size > SHARED_BYTES_MAX and entry.digest in record.needs.data.divisible
+
+
+def _will_be_unsure(reference: Reference) -> bool:
+    """Return whether a delivery is likely to need the checksum of a file.
+
+    Replacing one name of a file changes the status of its other names.
+    """
+    with suppress(OSError):
+        status = os.stat(reference.path)
+        return hides_edits(status) or status.st_nlink > 1
+    return False

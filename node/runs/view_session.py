@@ -108,6 +108,7 @@ class ViewSession:
             trace_path = contents.path(trace.digest)
         if job.amendment.earlier is not earlier:
             job.amendment = Amendment(earlier)
+        submitter = self._record.needs.submitter
         request: BeginRequest = {
             "do": "begin",
             "job": f"{job.key} {self.way.value} {job.amendment.key}",
@@ -117,6 +118,7 @@ class ViewSession:
             "is_full": self.way is Way.FULL,
             "is_local": job.is_local,
             "since": job.since_ns,
+            "salt": submitter.listed_us if submitter else 1,
             "has_label": bool(self._record.label),
             "series": series_of(self._record),
             "may_gain_rights": self._may_gain_rights,

@@ -322,7 +322,7 @@ class ViewWay:
             self._collected += len(runs)
             if is_over:
                 self._adapt_batches()
-                session.leave()
+                self._leave()
         share = report.waited_s / (sum(run.took_s for run in runs) or 1.0)
         return [
             each._replace(
@@ -366,6 +366,9 @@ class ViewWay:
         try:
             if has_written:
                 void = void or self._read_layers(run, workspace)
+            if void is None and self._lent is not None and run.is_wanted:
+                written = workspace.beneath if has_written else ()
+                void = self._lent.note_reads(run, written)
             if void:
                 return CollectedRun(void=void)
             directory.notes += self._left_on_node.notes(
@@ -444,8 +447,13 @@ class ViewWay:
 
     def discard(self) -> None:
         """Stop building, and remove the workspace."""
-        self._session.leave()
+        self._leave()
         self._directory.discard()
+
+    def _leave(self) -> None:
+        if self._lent is not None:
+            self._lent.close()
+        self._session.leave()
 
 
 def _as_typed(record: Record) -> str:

@@ -75,6 +75,9 @@ class StoreListener(Protocol):
     def needed_contents(self) -> set[str]:
         """Return the contents that must not be evicted."""
 
+    def may_be_input(self, digest: str) -> bool:
+        """In any thread: return False if no unfinished task needs a content."""
+
 
 class Store:
     """One node's state directory. Call `open`, `follow` and `load`; finally `close`.
@@ -146,6 +149,7 @@ class Store:
             partial(local_contents.on_estimated, *what)
         )
         contents.needed = partial(self._in_loop, core.needed_contents)
+        contents.may_be_input = core.may_be_input
         contents.is_ghosts = is_ghost
         self._queue = core.queue
 

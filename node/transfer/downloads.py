@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from typing import BinaryIO, Callable, Iterator
 
 from node.contents.content_store import ContentStore, PartialContent
+from node.disk import open_unblocked
 from node.futures import LoopFuture
 from node.links.streams import Stream
 from node.transfer.blocks import WRONG_BYTES, Block, BlockReader
@@ -147,7 +148,8 @@ def open_base(contents: ContentStore, base: str, stack: ExitStack) -> BinaryIO |
     try:
         if base not in contents.held and contents.originals.has(base):
             # It needs no check, since the digest of the result proves it.
-            return stack.enter_context(contents.originals.opened(base))[0]
+            reference, _ = contents.originals.locate(base)
+            return stack.enter_context(open_unblocked(reference.path))
         return stack.enter_context(open(contents.path(base), "rb", 0)) if base else None
     except OSError:
         return None

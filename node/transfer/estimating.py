@@ -16,6 +16,7 @@ from typing import BinaryIO, Iterator, Sequence
 from node.contents.content_store import SMALL_OUTPUT_BYTES, ContentStore
 from node.contents.references import Reference
 from node.contents.versions import Version, hash_of_status, note_version, versions_of
+from node.disk import open_unblocked
 from node.transfer.blocks import BLOCK_BYTES
 from node.transfer.differences import PROBES, Differ
 from node.transfer.packing import packed_share, sample_of
@@ -57,8 +58,8 @@ def introduce_in_place(contents: ContentStore, files: Sequence[Reference]) -> No
         extension = os.path.splitext(each.path)[1].rstrip("0123456789")
         if extension not in shares and len(shares) < TYPES_MAX:
             shares[extension] = 1.0
-            with suppress(OSError), contents.opened(each.digest) as file:
-                shares[extension] = _share_of_a_block(file, each.size)
+            with suppress(OSError), open_unblocked(each.path) as file:
+                shares[extension] = _share_of_a_block(file, each.added.size)
         size = round(each.content_bytes * shares.get(extension, 1.0))
         if size < each.content_bytes:
             contents.on_estimated(each.digest, (Estimate(size, ""),))

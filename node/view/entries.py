@@ -17,6 +17,9 @@ CHUNK_BYTES = 128 << 10  # of a file; the kernel reads this much at a time
 EXPANDED_BYTES_MAX = 64 << 20  # of a listing: about 500,000 names
 OWN_BYTES_MAX = 256 << 20  # ... if this machine has made it
 LOOKUPS_MAX = 200  # in a huge folder; more round trips would cost more than its names
+COMPARED_BYTES_MAX = (
+    256 << 20
+)  # The caller must read them before its answer is overdue.
 AT_CALLER = -1  # in place of an offset, for a lent input that the store lacks
 SIGNED_MAX, UNSIGNED_MAX = 2**63 - 1, 2**64 - 1
 
@@ -52,6 +55,9 @@ class FileRow(NamedTuple):
     is_mine: bool = True  # the caller has an owner's rights
     target: str = ""
     device: int = 0  # It is no part of a version, since a reboot may change it.
+    # It tells apart versions with one status. The caller sets it to 1 on a disk that
+    # hides edits, and a mirror then reads the file with a salt of its job's.
+    salt: int = 0
 
     @property
     def is_directory(self) -> bool:
@@ -73,9 +79,10 @@ class FileRow(NamedTuple):
         """How many chunks a file has."""
         return -(-self.size // CHUNK_BYTES)
 
-    def has_contents_of(self, other: FileRow) -> bool:
-        """Return whether both describe one file, and show no write to it."""
-        return self.is_file and (self[1:3], self.inode) == (other[1:3], other.inode)
+    def may_be(self, other: FileRow) -> bool:
+        """Return whether both may describe one file, and show no write to it."""
+        is_one_file = self.inode == other.inode or bool(self.salt)
+        return self.is_file and self[1:3] == other[1:3] and is_one_file
 
     def as_link(self) -> FileRow:
         """Return the link that leads here."""
@@ -83,7 +90,7 @@ class FileRow(NamedTuple):
         return self._replace(mode=stat.S_IFLNK | 0o777, size=size)
 
 
-_ROW_TYPES = int, int, int, int, int, bool, str, int
+_ROW_TYPES = int, int, int, int, int, bool, str, int, int
 Folder = Dict[str, FileRow]  # by name
 GONE = FileRow(
     stat.S_IFREG, 1
@@ -111,13 +118,14 @@ def parse_row(value: object) -> FileRow:
     """Parse a FileRow. Raises ValueError."""
     if isinstance(value, list) and tuple(map(type, value)) == _ROW_TYPES:
         row = FileRow._make(value)  # A cold start parses thousands, so this is quicker.
-        numbers = row[1] | row[2] | row[3] | row[4] | row[7]
+        numbers = row[1] | row[2] | row[3] | row[4] | row[7] | row[8]
         if 0 <= row.mode <= 0o177777 and 0 <= numbers <= SIGNED_MAX:
             return row
     if isinstance(value, int) and 0 <= value < len(UNEXAMINED):
         return UNEXAMINED[value]
     mode, size, modified_ns, changed_ns, inode, is_mine, target, *more = sequence(value)
-    (device,) = more or [0]  # Format 4 has none.
+    missing: list[object] = [0, 0]  # Format 4 has no device, and format 6 no salt.
+    device, salt = more + missing[len(more) :]
     return FileRow(
         whole(mode, 0, 0o177777),
         whole(size),
@@ -127,6 +135,7 @@ def parse_row(value: object) -> FileRow:
         flag(is_mine),
         string(target),
         whole(device, 0, UNSIGNED_MAX),
+        whole(salt),
     )
 
 
@@ -181,7 +190,8 @@ def short_hash(data: bytes) -> str:
 
 def version_key(path: str, row: FileRow) -> str:
     """Return a name for one version of a file; a chunk's name adds its number."""
-    return short_hash(ascii((path, *row[1:5])).encode())
+    salt = [row.salt] if row.salt else []
+    return short_hash(ascii((path, *row[1:5], *salt)).encode())
 
 
 def stamp(mode: int, size: int, modified_ns: int, changed_ns: int, inode: int) -> str:

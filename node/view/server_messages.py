@@ -66,6 +66,7 @@ class BeginRequest(TypedDict):
     is_full: bool  # The caller's whole machine is shown, not only the directory.
     is_local: bool  # The caller's files can be read directly.
     since: int  # see Requester.since_ns
+    salt: int  # see FileRow
     has_label: bool
     series: str  # see records/series.py
     may_gain_rights: bool  # The task may start set-id programs; see privileged.py.

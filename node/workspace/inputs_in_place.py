@@ -1,7 +1,8 @@
 """Naming the inputs that an add does not copy. Everything here may block.
 
-The name of such a content follows from its machine, path and status. So it is the same
-in a later add of the unchanged file, and another node's copy can be used again.
+The name of such a content follows from its machine, path and status, and ends in a
+random *salt*. A later add keeps the salt only if any copy that another node has under
+that name is certain to be current.
 """
 
 from __future__ import annotations
@@ -10,23 +11,41 @@ import os
 import time
 from typing import Iterable
 
-from leoronic.inputs.file_status import COARSEST_NS, is_coarse
+from leoronic.inputs.file_status import (
+    Likeness,
+    Stamp,
+    compare,
+    is_coarse,
+    is_undisturbed,
+    stamp_of,
+    unsettled_s,
+)
 from node.contents.content_store import ContentStore, digest_of, digest_of_all
 from node.contents.filesystem import unchanging_pieces
 from node.contents.manifest import LARGE_BYTES, Entry
-from node.contents.references import Reference, reference_to
+from node.contents.references import Reference
+from node.contents.seen_bytes import SeenBytes
 from node.transfer.estimating import introduce_in_place
-from records.digests import IN_PLACE_PREFIX, is_in_place
+from records.digests import IN_PLACE_PREFIX, SALT_CHARS, is_in_place, unsalted
 
-TICK_NS = 2 * 10**7  # within which a write may leave a file's times as they are
+MARK_BYTES = 4096  # before each cut, by which a longer file is known to be the same
 
 
-def name_in_place(node: str, path: str, status: os.stat_result) -> str:
-    """Return what stands for the digest of a file on the node with a lasting id."""
+def reference_in_place(node: str, path: str, stamp: Stamp) -> Reference:
+    """Describe a file on the node with a lasting id. Its name has no salt yet."""
     # Disks with coarse times, such as exFAT, number their files anew at each mount.
-    inode = 0 if is_coarse(status.st_ctime_ns) else status.st_ino
-    times = status.st_mtime_ns, status.st_ctime_ns
-    return _name_of(node, path, inode, status.st_size, *times)
+    inode = 0 if is_coarse(stamp.changed_ns) else stamp.inode
+    digest = _name_of(node, path, inode, *stamp[:3])
+    return Reference(digest, "", path, stamp.reduced(), stamp.reduced(), seen="")
+
+
+def marked(reference: Reference, fd: int, *cuts: int) -> Reference:
+    """Return a reference that also has the bytes before some offsets as its marks."""
+    marks = SeenBytes(reference.marks)
+    for cut in cuts:
+        marks.read(fd, max(cut - MARK_BYTES, 0), cut)
+    text = marks.encode()
+    return reference._replace(marks=text, seen=text)
 
 
 def piece_of_file(
@@ -39,14 +58,28 @@ def piece_of_file(
     )
 
 
+def salted(contents: ContentStore, new: Reference, status: os.stat_result) -> Reference:
+    """Give a reference its salt, or return an earlier one that is as good."""
+    originals = contents.originals
+    for each in originals.table.named_like(new.digest) if originals.sizes else ():
+        if each.seen is None or each.is_mixed or each.marks != new.marks:
+            continue
+        is_unread = each.seen == each.marks and is_undisturbed(each.latest, status)
+        if is_unread or compare(each.latest, status) is Likeness.SAME:
+            contents.mark_used(each.digest)
+            return each._replace(owner="")
+    return new._replace(digest=unsalted(new.digest) + os.urandom(SALT_CHARS // 2).hex())
+
+
 def _name_of(*facts: object) -> str:
     return IN_PLACE_PREFIX + digest_of(ascii(facts).encode())[len(IN_PLACE_PREFIX) :]
 
 
-def known_hash(contents: ContentStore, path: str, status: os.stat_result) -> str:
+def _known_hash(contents: ContentStore, path: str, status: os.stat_result) -> str:
     """Return the digest of a file that is still as it was delivered, or ''."""
-    digests = contents.originals.at(path, status)
-    return next((digest for digest in digests if not is_in_place(digest)), "")
+    originals = contents.originals
+    results = (e for e in originals.at(path, status) if not is_in_place(e.digest))
+    return next((e.digest for e in results if originals.checks.is_intact(e, path)), "")
 
 
 class InputsInPlace:
@@ -68,15 +101,16 @@ class InputsInPlace:
     def describe(self, entry: Entry, full: str) -> Entry:
         """Record a file's status, and return its entry. Raises OSError."""
         status = os.stat(full)
-        digest = name_in_place(self._node, full, status)
-        self._references[entry.path] = reference_to(full, status, digest)
+        reference = reference_in_place(self._node, full, stamp_of(status))
+        reference = salted(self._contents, reference, status)
+        self._references[entry.path] = reference
         if self._follows_others:
-            base = known_hash(self._contents, full, status)
+            base = _known_hash(self._contents, full, status)
             if not base and status.st_size < LARGE_BYTES:
                 base = digest_of_all(unchanging_pieces(full))
             entry = entry._replace(base=base)
         return entry._replace(
-            digest=digest, size=status.st_size, time_ns=status.st_mtime_ns
+            digest=reference.digest, size=status.st_size, time_ns=status.st_mtime_ns
         )
 
     def assign(self, paths: Iterable[str], manifest: str = "") -> None:
@@ -101,11 +135,5 @@ def store_references(contents: ContentStore, references: list[Reference]) -> Non
 
 def await_settled(references: Iterable[Reference]) -> None:
     """Wait until any further write to some files would show in their status."""
-    time.sleep(max(map(_unsettled_ns, references), default=0) / 1e9)
-
-
-def _unsettled_ns(reference: Reference) -> int:
-    """Return for how long a write could still leave a file's status as it is."""
-    tick_ns = TICK_NS if reference.changed_ns % 10**9 else COARSEST_NS
-    age_ns = time.time_ns() - reference.changed_ns
-    return tick_ns - age_ns if 0 <= age_ns < tick_ns else 0
+    waits = (unsettled_s(each.latest.changed_ns) for each in references)
+    time.sleep(max(waits, default=0))

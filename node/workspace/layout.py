@@ -22,6 +22,7 @@ from node.contents.manifest import (
 )
 from node.workspace.cache_names import is_cache
 from node.workspace.result_index import EarlierWrite, Names, ResultIndex
+from records.digests import unsalted
 
 NO_MANIFEST = Manifest(b"", {})
 NO_RESULTS = ResultIndex([])
@@ -209,8 +210,10 @@ class Layout:
             return False
         results = (write.item.entry for write in reversed(writes))
         # A delivered result has a late time, too.
-        versions = {own.version, own.base} - {""}
-        return all(versions.isdisjoint((each.version, each.base)) for each in results)
+        versions = {unsalted(own.version), own.base} - {""}
+        return all(
+            versions.isdisjoint((each.version, unsalted(each.base))) for each in results
+        )
 
     def _put(self, item: Item) -> None:
         entry, manifest = item

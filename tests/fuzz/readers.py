@@ -54,8 +54,9 @@ from node.text import TextError
 from node.tls.cookie_keys import CookieKey
 from node.transfer import blocks
 from node.view.caller import file_service, indexing
+from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.file_source import FileSource, SourceSite
-from node.view.caller.kept_versions import FetchNotes, KeptVersions
+from node.view.caller.kept_versions import KeptVersions
 from node.view.view_frames import split_message
 from records.checks import canonical, mapping
 from tests.fuzz.mutations import changed, mangled, words

@@ -49,7 +49,7 @@ LAYERS = {
         delivery
         relay""",
     "node.view": """abilities entries places view_frames __init__
-        chunk_cache directory_index served_bytes server_messages trace_file
+        chunk_cache directory_index server_messages trace_file
         caller packs
         server seal writes
         worker""",

@@ -15,6 +15,8 @@ PACKAGES = {  # on Debian, where the name differs
     **{"ip": "iproute2", "getfacl": "acl", "setfacl": "acl"},
     **{"mkfs.exfat": "exfatprogs", "mount.exfat-fuse": "exfat-fuse"},
     **{"pdftotext": "poppler-utils", "Rscript": "r-base-core"},
+    "/usr/lib/openssh/sftp-server": "openssh-sftp-server",
+    "mkfs.ext4": "e2fsprogs",
     "convert": "imagemagick",
     "/usr/bin/python3": "python3",
     "/usr/bin/f2py3": "python3-numpy",

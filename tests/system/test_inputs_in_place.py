@@ -105,9 +105,18 @@ def test_code_small_files_open_files_and_logged_databases_are_still_copied(calle
     assert caller.check(script) == "small\n400000\n1\n400000\n"
 
 
-@changes
-def test_a_change_before_its_task_fails_that_task_alone(caller, change):
-    files = library(caller.folder)
+@pytest.mark.parametrize("name", ["edited in secret", "replaced"])
+def test_an_unread_file_with_its_size_and_time_is_taken_as_it_is_now(caller, name):
+    library(caller.folder, "a")
+    with stopped_worker(caller):
+        line = f"{LATER} 'md5sum <{{}} >new; mv new {{}}' -- a"
+        mine = caller.check(f"{line} >&2; {CHANGES[name]}; md5sum <a")
+    assert caller.check("leoronic_wait job; cat *") == mine
+
+
+@pytest.mark.parametrize("name", ["edited", "removed"])
+def test_a_change_before_its_task_fails_that_task_alone(caller, name):
+    files, change = library(caller.folder), CHANGES[name]
     with stopped_worker(caller):
         caller.check(f"{LATER} 'md5sum <{{}} >{{}}.sum; :' -- a b c; {change}")
     code, _, err = caller.sh("leoronic_wait job")
@@ -257,10 +266,10 @@ def test_a_shared_file_travels_only_in_the_parts_that_tasks_read(caller, option)
 
 
 @in_ways(Way.FULL)
-def test_a_task_fails_if_the_rest_of_a_shared_file_has_changed(caller):
+def test_a_task_fails_if_the_part_that_it_has_of_a_shared_file_changes(caller):
     library(caller.folder, "a", 3_000_000)
     gate = Gate(caller)
-    line = f"head -c 9 a; {gate.line}; tail -c 9 a; : {{}}"
+    line = f"head -c 300001 a | wc -c; {gate.line}; tail -c 9 a; : {{}}"
     wait = f"until test -e {caller.shared}/began; do sleep 0.05; done"
     change = f"{wait}; {CHANGES['edited in secret']}; touch {caller.shared}/go"
     code, _, err = caller.sh(f"({change}) & leoronic_map --no-copy '{line}' -- 1 2")

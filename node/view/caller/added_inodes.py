@@ -42,11 +42,14 @@ class AddedInodes:
         """Return whether only the status of a file seems to have changed."""
         then = self._row_then(path)
         if then is not None:
-            return now.has_contents_of(then)
-        if places.is_within(path, self._top) and self._inode_then(path) != now.inode:
+            return now.may_be(then)
+        if now.modified_ns > since_ns:
             return False
-        # Its earlier size and time are unknown, so something must explain the change.
-        return now.modified_ns <= since_ns and _has_attributes(path)
+        if places.is_within(path, self._top):
+            inode = self._inode_then(path)
+            return inode == now.inode or bool(inode and now.salt)
+        # Nothing of its earlier status is known, so something must explain the change.
+        return _has_attributes(path)
 
     def _row_then(self, path: str) -> FileRow | None:
         if not places.is_within(path, self._top):

@@ -16,6 +16,7 @@ import time
 from collections import OrderedDict
 from typing import TYPE_CHECKING, Awaitable, Callable, Mapping, Sequence
 
+from node.contents.seen_bytes import SeenBytes
 from node.links.streams import Stream
 from node.loop import Loop
 from node.view import entries
@@ -27,7 +28,6 @@ from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import read_index
 from node.view.entries import Denied, parse_absolute, parse_row
 from node.view.places import descent
-from node.view.served_bytes import parse_spans
 from node.view.view_frames import join_message, with_length
 from records.checks import DIGEST, flag, mapping, sequence, string
 
@@ -72,10 +72,8 @@ def answer(
             return _list(source, requester, request)
         if kind == "read":
             return _read(source, requester, request, node, holders)
-        if kind == "sum":
-            version = parse_absolute(request["path"]), parse_row(request["row"])
-            spans = parse_spans(request["spans"])
-            return join_message({"sum": source.checksum(requester, *version, spans)})
+        if kind == "compare":
+            return _compare(source, requester, request)
         if kind in ("confirm", "note"):
             rows = mapping(request["read"]).items()
             read = {parse_absolute(path): parse_row(row) for path, row in rows}
@@ -84,6 +82,8 @@ def answer(
             source.note_read(
                 requester, {p: read[p] for p in read if changed.isdisjoint(descent(p))}
             )
+            seen = mapping(request.get("seen", {})).items()
+            source.note_seen(requester, [(p, read[p], string(s)) for p, s in seen])
             return join_message(found)
         if kind == "take":
             needed, optional = (
@@ -111,6 +111,28 @@ def _list(
             return join_message({"lookups": lookups})
         return join_message({}, source.packed_listing(requester, path))
     return join_message({}, entries.pack(found))
+
+
+def _for_input(
+    source: FileSource, requester: Requester, request: Mapping[str, object]
+) -> Requester:
+    """Check the input that a request is about, if any. Raises Denied."""
+    if not request.get("input"):
+        return requester
+    digest = DIGEST(request["input"])
+    source.check_input(digest, parse_absolute(request["path"]))
+    return requester._replace(job="", input=digest)  # --resume compares it by task.
+
+
+def _compare(
+    source: FileSource, requester: Requester, request: Mapping[str, object]
+) -> bytes:
+    version = parse_absolute(request["path"]), parse_row(request["row"])
+    seen = SeenBytes(string(request["seen"]))
+    if seen.size > entries.COMPARED_BYTES_MAX:
+        raise ValueError("those are too many bytes")
+    requester = _for_input(source, requester, request)
+    return join_message({"is_equal": source.has_bytes(requester, *version, seen)})
 
 
 def _read(
@@ -146,13 +168,15 @@ def _read(
 
     if request.get("is_small"):  # a guess, which --resume must not count
         requester = requester._replace(job="")
-    if request.get("input"):  # --resume compares those for each task.
-        requester = requester._replace(job="", input=DIGEST(request["input"]))
-        source.check_input(requester.input, path)
+    requester = _for_input(source, requester, request)
     try:
         chunks = source.read(requester, path, row, wanted, claim)
     except Denied as denial:
-        now = source.successor(path, row) if denial.why == entries.CHANGED else row
+        now = (
+            source.successor(requester, path, row)
+            if denial.why == entries.CHANGED
+            else row
+        )
         if now == row:
             raise
         return join_message({"denied": denial.why, "path": path, "now": now})

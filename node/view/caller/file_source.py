@@ -6,7 +6,7 @@
     confirm what an earlier job has looked at; see confirming.py
     note    the files that a job has read without asking
     read    chunks of one version of a file
-    sum     the checksum of some bytes of one; see served_bytes.py
+    compare whether one still has the bytes that a view has served; see seen_bytes.py
     take    whole files of the directory, stored like inputs, to replace dummies
 
 Every path is resolved here and then judged by exposure.py, whatever a request claims.
@@ -29,13 +29,16 @@ from leoronic.inputs.remote_mounts import RemoteMounts
 from leoronic.inputs.small_files import ignore_rules
 from leoronic.inputs.tree import Tree, real_path, view_root
 from node.contents.content_store import ContentStore
+from node.contents.seen_bytes import SeenBytes
+from node.disk import open_unblocked
 from node.errors import FileChanged, InputError
 from node.view import entries, places
 from node.view.caller import indexing
 from node.view.caller.added_inodes import AddedInodes
 from node.view.caller.added_names import AddedNames, is_ours
 from node.view.caller.exposure import Exposure, is_wide
-from node.view.caller.kept_versions import FetchNotes, KeptVersions
+from node.view.caller.fetch_notes import FetchNotes
+from node.view.caller.kept_versions import KeptVersions
 from node.view.caller.privileged import has_capabilities
 from node.view.directory_index import DirectoryIndex, Scope
 from node.view.entries import (
@@ -50,9 +53,9 @@ from node.view.entries import (
     FileRow,
     Folder,
 )
-from node.view.served_bytes import Span, checksum_of
 from node.workspace.snapshot import Snapshot
 from records.compat import NamedTuple
+from records.digests import is_in_place
 from records.needs import File
 
 SAMPLE_BYTES = 4096  # of a chunk, to see whether compressing it is worth the time
@@ -326,7 +329,8 @@ class FileSource:
     def _kept_version(self, requester: Requester, path: str) -> FileRow | None:
         kept = self._site.kept.versions(path)
         earlier = (each for each in kept if each.changed_ns <= requester.since_ns)
-        return max(earlier, key=lambda each: each.changed_ns, default=None)
+        row = max(earlier, key=lambda each: each.changed_ns, default=None)
+        return row and row._replace(salt=1)  # Its disk is not known any more.
 
     def may_look_up(
         self, requester: Requester, path: str, names: Iterable[str]
@@ -355,6 +359,12 @@ class FileSource:
         with self._opened(requester, path, row) as fd:
 
             def chunk(number: int) -> bytes:
+                if self._is_in_place(requester):  # That notes what has been read.
+                    with _denying(path):
+                        originals = self._site.contents.originals
+                        return originals.part(
+                            requester.input, number * CHUNK_BYTES, CHUNK_BYTES
+                        )
                 return os.pread(fd, CHUNK_BYTES, number * CHUNK_BYTES)
 
             chunks = {
@@ -367,22 +377,24 @@ class FileSource:
         self.note_read(requester, {path: row})
         return chunks
 
-    def checksum(
-        self, requester: Requester, path: str, row: FileRow, spans: Sequence[Span]
-    ) -> int:
-        """Return the checksum of parts of one version of a file."""
+    def has_bytes(
+        self, requester: Requester, path: str, row: FileRow, seen: SeenBytes
+    ) -> bool:
+        """Return whether one version of a file has some bytes."""
         with self._opened(requester, path, row) as fd:
-            return checksum_of(fd, spans)
+            return seen.matches(fd)
 
     def check_input(self, digest: str, path: str) -> None:
-        """Raise Denied unless an input is stored, or is in place as it was added."""
+        """Raise Denied unless an input is stored, or is in place and unchanged."""
         if digest not in self._site.contents.held:
-            try:
+            with _denying(path):
                 self._site.contents.originals.locate(digest)
-            except (FileChanged, FileNotFoundError):
-                raise Denied(CHANGED, path) from None
 
-    def successor(self, path: str, row: FileRow) -> FileRow:
+    def _is_in_place(self, requester: Requester) -> bool:
+        digest = requester.input
+        return is_in_place(digest) and digest not in self._site.contents.held
+
+    def successor(self, requester: Requester, path: str, row: FileRow) -> FileRow:
         """Return the version that may stand for one that is gone; or else that one.
 
         For data, only its status may differ.
@@ -390,9 +402,12 @@ class FileSource:
         self._shared_until = 0.0  # Those listings have the old version.
         real = real_path(path)
         now = indexing.row_at(real)
+        if now is not None and self._is_in_place(requester):
+            self.check_input(requester.input, path)
+            return row._replace(changed_ns=now.changed_ns, inode=now.inode)
         kept = sorted(self._site.kept.versions(real), key=lambda each: each.changed_ns)
         for each in filter(None, [*kept, now]):
-            if each.has_contents_of(row) and each.changed_ns >= row.changed_ns:
+            if each.may_be(row) and each.changed_ns >= row.changed_ns:
                 return row._replace(changed_ns=each.changed_ns)
         if now is not None and self._scope.is_system(real):
             return self.public_file(real) or row
@@ -440,8 +455,8 @@ class FileSource:
             full = places.child_of(top, path)
             if row is None or not row.is_file:
                 continue
-            later = self.successor(full, row)
-            row = later if later.has_contents_of(row) else row
+            later = self.successor(requester, full, row)
+            row = later if later.may_be(row) else row
             try:
                 if not self.is_withheld(requester, full, row):
                     sources[path] = self._locate(requester, full, row)
@@ -466,6 +481,10 @@ class FileSource:
             if self._locate(requester, full, rows[full]) != sources[path]:
                 raise BlockingIOError(f"{path} has just been replaced")
         self.note_read(requester, rows)
+        taken = (
+            places.child_of(top, p) for p in sources.keys() - snapshot.skipped.keys()
+        )
+        self.note_seen(requester, _whole_reads({path: rows[path] for path in taken}))
         return TakenFiles(inputs.files, withheld)
 
     def _locate(self, requester: Requester, path: str, row: FileRow) -> str:
@@ -497,7 +516,7 @@ class FileSource:
         return source
 
     def _has_changed(self, requester: Requester, path: str, row: FileRow) -> bool:
-        since_ns = requester.since_ns
+        since_ns = 0 if requester.input else requester.since_ns  # see `check_input`
         is_recent = 0 < since_ns < row.changed_ns < time.time_ns() + FUTURE_NS
         return is_recent and not self._inodes.has_old_contents(path, row, since_ns)
 
@@ -534,6 +553,33 @@ class FileSource:
         )
         with suppress(OSError):  # The disk is full.
             self._site.notes.note(requester.job, ((path, files[path]) for path in own))
+
+    def note_seen(
+        self, requester: Requester, files: Iterable[tuple[str, FileRow, str]]
+    ) -> None:
+        """Note which bytes of them it has read."""
+        own = (each for each in files if not self._scope.is_cache(each[0]))
+        with suppress(OSError):  # The disk is full.
+            self._site.notes.note_seen(requester.job, own)
+
+
+def _whole_reads(rows: Mapping[str, FileRow]) -> Iterator[tuple[str, FileRow, str]]:
+    """Yield the checksums of those files for which --resume may need them."""
+    for path, row in rows.items():
+        seen = SeenBytes()
+        if not row.salt:
+            with suppress(OSError), open_unblocked(path) as file:
+                seen.read(file.fileno(), 0, row.size)
+                if is_undisturbed(row.stamp, os.fstat(file.fileno())):
+                    yield path, row, seen.encode()
+
+
+@contextmanager
+def _denying(path: str) -> Iterator[None]:
+    try:
+        yield
+    except (FileChanged, FileNotFoundError):
+        raise Denied(CHANGED, path) from None
 
 
 def _relayed(index: DirectoryIndex, site: SourceSite) -> list[str]:

@@ -19,7 +19,7 @@ from operator import attrgetter
 from typing import Collection, Container, Iterable, Iterator, Mapping
 
 from leoronic.inputs.credentials import has_known_name
-from leoronic.inputs.file_status import is_touched_since
+from leoronic.inputs.file_status import hides_edits, is_touched_since
 from leoronic.inputs.privacy import Consent, is_private
 from leoronic.inputs.small_files import ignore_rules
 from leoronic.inputs.tree import Tree, directories_above, join, real_path, view_root
@@ -114,8 +114,9 @@ def describe(path: str, status: os.stat_result) -> FileRow | None:
         changed_ns = _clamped(changed_ns)
     size = status.st_size
     inode = status.st_ino
+    salt = int(stat.S_ISREG(mode) and hides_edits(status))
     return FileRow(
-        mode, size, time_ns, changed_ns, inode, is_mine, target, status.st_dev
+        mode, size, time_ns, changed_ns, inode, is_mine, target, status.st_dev, salt
     )
 
 

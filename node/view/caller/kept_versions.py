@@ -2,21 +2,19 @@
 
 A delivery that replaces a file first keeps the old version here, since a task that has
 not run yet must see the directory as it was at the add. A sweep removes it once no such
-task is left. The files that each job has fetched are noted too, for --resume.
+task is left.
 """
 
 from __future__ import annotations
 
-import json
 import os
 import stat
 import threading
 import time
 from bisect import bisect
 from contextlib import contextmanager, suppress
-from functools import lru_cache
 from itertools import accumulate
-from typing import Iterable, Iterator, Sequence, Tuple
+from typing import Iterator, Sequence, Tuple
 
 from leoronic.inputs.file_status import TICK_NS, stamp_of
 from node.contents.filesystem import create_private, unchanging_pieces
@@ -24,8 +22,6 @@ from node.disk import discard, free_bytes
 from node.view.entries import SIGNED_MAX, FileRow, parse_row, short_hash
 
 FREE_BYTES_MIN = 512 << 20  # With less, a task that needs the version fails instead.
-DAY_S = 86400.0
-NOTES_S = 90 * DAY_S  # how long a job can be resumed with these notes
 REPLACING_NS = 10**9  # for which a file may stay in its place after it was kept
 
 
@@ -131,63 +127,3 @@ def _lifetimes(folder: str, before_ns: int) -> Iterator[tuple[str, Span]]:
         if not before_ns <= kept_ns <= time.time_ns():
             yield f"{folder}/{name}", (first_ns, last_ns)
         next_ns = changed_ns
-
-
-class FetchNotes:
-    """The data files that jobs have fetched, by their labels."""
-
-    def __init__(self, state: str) -> None:
-        self._folder = f"{state}/views/fetched"
-
-    def note(self, job: str, files: Iterable[tuple[str, FileRow]]) -> None:
-        """Note that a job has been given these versions."""
-        lines = "".join(json.dumps([p, r.size, r.modified_ns]) + "\n" for p, r in files)
-        if job and lines:
-            self.append(job, lines)
-
-    def append(self, name: str, text: str) -> None:
-        """Add to the notes of some name. Raises OSError."""
-        if not os.path.exists(self.path_of(name)):
-            os.makedirs(self._folder, 0o700, exist_ok=True)
-            _prune(self._folder, time.time() // DAY_S)
-        with open(self.path_of(name), "a") as file:
-            file.write(text)
-
-    def path_of(self, name: str) -> str:
-        """Return where the notes of some name are."""
-        return f"{self._folder}/{_name_of(name)}"
-
-    def changed(self, job: str) -> list[str]:
-        """Return the files that are no longer as a job has fetched them."""
-        fetched = self._fetched(job).items()
-        return [path for path, seen in fetched if _size_and_time(path) != seen[-1]]
-
-    def varied(self, job: str) -> list[str]:
-        """Return the files of which a job has fetched any but the present version."""
-        fetched = self._fetched(job).items()
-        return [path for path, seen in fetched if {_size_and_time(path)} != set(seen)]
-
-    def _fetched(self, job: str) -> dict[str, list[tuple[int, int]]]:
-        fetched: dict[str, list[tuple[int, int]]] = {}
-        with suppress(OSError), open(self.path_of(job)) as file:
-            for line in file:
-                with suppress(ValueError):  # A crash may have cut it short.
-                    path, size, modified_ns = json.loads(line)
-                    fetched.setdefault(path, []).append((size, modified_ns))
-        return fetched
-
-
-@lru_cache(maxsize=1)  # Once a day is enough, and each job would pay for all before it.
-def _prune(folder: str, day: float) -> None:
-    with suppress(OSError), os.scandir(folder) as notes:
-        for each in notes:
-            if each.stat().st_mtime < day * DAY_S - NOTES_S:
-                os.unlink(each.path)
-
-
-def _size_and_time(path: str) -> tuple[int, int] | None:
-    try:
-        status = os.stat(path)
-    except OSError:
-        return None
-    return status.st_size, status.st_mtime_ns

@@ -18,6 +18,8 @@ from typing import Callable, Collection, Iterable, Iterator, Mapping, NoReturn, 
 
 from leoronic.inputs.credentials import is_at_or_below
 from leoronic.inputs.file_status import is_undisturbed
+from node.contents.seen_bytes import SeenBytes
+from node.contents.unsent_versions import served_version
 from node.packed_json import OverLimit
 from node.view import chunk_cache, entries, places
 from node.view.chunk_cache import OWN_COPY, ChunkCache
@@ -43,7 +45,6 @@ from node.view.packs.footprint import (
     span,
 )
 from node.view.packs.pack_file import PackedPages, split
-from node.view.served_bytes import ServedBytes
 from node.view.server import local_programs
 from node.view.trace_file import TraceFile
 from node.view.view_frames import Head
@@ -63,6 +64,7 @@ PACKAGE_DEPTH = 4  # Folders above this, as in /usr/share, are large and unrelat
 EXAMINED_STEP, EXAMINED_MAX = 16, 4096  # names; 200,000 take 160 requests
 PINNED_BYTES_MAX = 8 << 20  # in memory; it also bounds what `du /var` fetches
 REPORTED_MAX = 1000  # files in one request
+REPORTED_SPANS_MAX = 64  # of one file; each run that adds one reports them all
 
 OnAnswer = Callable[[Head, bytes], None]
 
@@ -81,6 +83,7 @@ class MirrorSource:
         self.scope = scope
         self.is_local = is_local  # The caller's files can be read directly.
         self.since_ns = 0  # see Requester
+        self.salt = 1  # see FileRow
         self.has_label = True  # Otherwise nothing can resume it, so no read is noted.
         self.trace: TraceFile | None = None
         self.packs = PackedPages()
@@ -132,7 +135,8 @@ class Mirror:
         self._used_folders: set[str] = set()
         self._pinned: dict[str, bytes] = {}
         self._pinning_room = PINNED_BYTES_MAX
-        self._served: dict[str, ServedBytes] = defaultdict(ServedBytes)  # of data files
+        self._served: dict[str, SeenBytes] = defaultdict(SeenBytes)  # of data files
+        self._served_bytes: Counter[str] = Counter()  # of inputs, with repeated reads
         self._successors: dict[str, FileRow] = {}  # read in place of the listed version
 
     def forget_denials(self) -> None:
@@ -346,6 +350,9 @@ class Mirror:
             parent, _, name = path.rpartition("/")
             if row is not None or parent not in system:
                 stamps[parent or "/"][name] = entries.stamp(*row[:5]) if row else ""
+        for path, row in self.read_files.items():
+            if row.salt and path in self.seen and not is_installed(path, source.scope):
+                stamps[_parent(path)][os.path.basename(path)] = "unsure"
         listed = {
             path: entries.hash_of_names(name for name, _ in rows[2:])
             for path, rows in self.listed.items()
@@ -355,6 +362,7 @@ class Mirror:
         read = {path: row for path, row in files if not source.scope.is_system(path)}
         self._successors = {p: r for p, r in self._successors.items() if p in self.seen}
         self._reported.clear()
+        self._unreported = {p: row for p, row in read.items() if p in self._served}
         request = {"stamps": stamps, "listed": listed, "known": known_ns, "read": read}
         return {"ask": "confirm", **request}
 
@@ -383,6 +391,7 @@ class Mirror:
             self.touched,
             self._pinned,
             self._served,
+            self._unreported,
         )
         for table in tables:
             for path in list(filter(is_gone, table)) if tops else ():
@@ -408,8 +417,9 @@ class Mirror:
             with suppress(OSError), open(stored, "rb", 0) as file:
                 data = os.pread(file.fileno(), end - offset, start + offset)
                 if len(data) == end - offset:
+                    self._served[path].is_complete = False
                     return data
-        row = self._successors.get(path, row)
+        row = self._salted(path, self._successors.get(path, row))
         if self._needs_approval(path, row):
             self._ask_first(path, row)
         data = (
@@ -420,11 +430,31 @@ class Mirror:
         self._note_read(path, row)
         if self.source.scope.is_data(path):
             self._served[path].add(offset, data)
+            if path in self.inputs:
+                self._served_bytes[path] += len(data)
+            elif not row.salt:  # --resume may have to compare those bytes.
+                self._unreported[path] = row
         return data
 
+    def _salted(self, path: str, row: FileRow) -> FileRow:
+        """Keep a file apart from cached chunks that may be of another version.
+
+        For an input, the caller must also have noted each chunk under its name.
+        """
+        if path in self.inputs:
+            return row._replace(salt=int(self.inputs[path][-15:], 16))
+        if row.salt and not is_installed(path, self.source.scope):
+            return row._replace(salt=self.source.salt)
+        return row
+
     def served_bytes(self, path: str) -> int:
-        """Return how much of a data file the kernel has asked for."""
-        return self._served[path].size
+        """Return how much of an input the kernel has asked for."""
+        return self._served_bytes[path]
+
+    def version_of(self, path: str, row: FileRow) -> str:
+        """Return what a delivery needs to know about a file that a task replaces."""
+        stamp = self._successors.get(path, row).stamp
+        return served_version(stamp, self._served.get(path, SeenBytes()))
 
     def _note_read(self, path: str, row: FileRow) -> None:
         self.read_files[path] = row
@@ -440,11 +470,13 @@ class Mirror:
             pages = self._from_packs(f"{key}.{number}", path, row, number)
             if pages:
                 self._note_read(path, row)
-                self._served[path].is_known = False
             for first in pages.keys() - {page + 1 for page in pages}:
                 following = takewhile(pages.__contains__, count(first))
                 offset = number * CHUNK_BYTES + first * PAGE_BYTES
-                yield offset, b"".join([pages[page] for page in following])
+                data = b"".join([pages[page] for page in following])
+                if self.source.scope.is_data(path):
+                    self._served[path].add(offset, data)
+                yield offset, data
 
     def _from_packs(
         self, name: str, path: str, row: FileRow, number: int
@@ -494,7 +526,7 @@ class Mirror:
         self._used_folders = set()
 
     def report_reads(self) -> None:
-        """Tell the caller which files were read from the cache, for --resume."""
+        """Tell the caller what has been read, also from the cache, for --resume."""
         self._opened.clear()
         rows = list(self._unreported.items())
         self._unreported = {}
@@ -503,7 +535,9 @@ class Mirror:
         for start in range(0, len(rows), REPORTED_MAX):
             read = dict(rows[start : start + REPORTED_MAX])
             self._reported.update(read)
-            request = {"ask": "note", "read": read}
+            served = filter(self._served.__contains__, read)
+            seen = {p: self._served[p].encode(REPORTED_SPANS_MAX) for p in served}
+            request = {"ask": "note", "read": read, "seen": seen}
             self.source.ask(request, lambda head, body: None)
 
     def _needs_approval(self, path: str, row: FileRow) -> bool:
@@ -685,30 +719,36 @@ class Mirror:
     ) -> None:
         """Go on with a later version, if it agrees with all that the kernel knows."""
         served = self._served.get(path)
-        size = served.size if served else 0
+        seen = served.encode() if served else ""
 
         def accept() -> None:
             self._successors[path] = new
             self._opened = {k: v for k, v in self._opened.items() if k[0] != path}
             retry()
 
-        def on_sum(head: Head, body: bytes) -> None:
-            if served is None or served.size != size:  # More was read meanwhile.
+        def on_compared(head: Head, body: bytes) -> None:
+            if served is None or served.encode() != seen:  # More was read meanwhile.
                 retry()
-            elif served.is_known and head.get("sum") == served.checksum:
+            elif head.get("is_equal"):
                 accept()
             else:
                 refuse(entries.CHANGED)
 
-        if self._successors.get(path, old) != old:  # An earlier answer has done it.
+        if self._successors.get(path, old).stamp != old.stamp:  # That is done already.
             retry()
-        elif path in self.lent or (path in self.seen and not new.has_contents_of(old)):
+        elif path in self.lent or (path in self.seen and new[1:3] != old[1:3]):
             refuse(entries.CHANGED)
         elif path not in self.read_files:
             accept()
-        elif served is not None and served.is_known:
-            request = {"ask": "sum", "path": path, "row": new, "spans": served.spans}
-            self.source.ask(request, on_sum)
+        elif (
+            served
+            and served.is_comparable(old.size)
+            and served.size <= entries.COMPARED_BYTES_MAX
+        ):
+            request = {"ask": "compare", "path": path, "row": new, "seen": seen}
+            self.source.ask(
+                {**request, "input": self.inputs.get(path, "")}, on_compared
+            )
         else:
             refuse(entries.TOUCHED if path in self.inputs else entries.CHANGED)
 

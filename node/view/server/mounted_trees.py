@@ -25,6 +25,7 @@ from typing import Callable, Collection, Iterable
 from leoronic.inputs.credentials import is_at_or_below
 from node.contents.manifest import may_be_program
 from node.kernel import fuse, namespaces
+from node.kernel.file_calls import GET_SERVED_VERSION
 from node.kernel.fuse import KernelRequest, Opcode
 from node.software.elf import architecture_in
 from node.view import places
@@ -265,20 +266,15 @@ class MountedTrees:
         if request.opcode == Opcode.OPEN:
             return self._open(request.node, inode, is_set_id)
         if request.opcode == Opcode.READ:
-            if is_set_id and tree.refuses_set_id and not row.is_mine:
-                raise Denied(SET_ID, path)
-            data = tree.mirror.read(path, callers, request.first, request.second)
-            if tree.native_code and not request.first:
-                is_foreign = architecture_in(data) not in ("", tree.native_code)
-                if is_foreign and may_be_program(path, row.mode):
-                    raise Denied(FOREIGN, path)
-            return data
+            return _read(inode, request.first, request.second, is_set_id)
         if request.opcode == Opcode.READDIR:
             rows = tree.mirror.names(path)[request.first : request.first + NAMES_MAX]
             shown = [
                 (n, self._shown(tree, places.child_of(path, n), r)) for n, r in rows
             ]
             return fuse.names(shown, request.first, request.second)
+        if request.opcode == Opcode.IOCTL and request.first == GET_SERVED_VERSION:
+            return fuse.ioctl_result(tree.mirror.version_of(path, callers).encode())
         # For OPENDIR, ENOSYS tells the kernel not to ask at all.
         return errno.ENOTTY if request.opcode == Opcode.IOCTL else errno.ENOSYS
 
@@ -333,6 +329,18 @@ class MountedTrees:
             return FileRow(row.mode, inode=hash(path) % NUMBERS or 1)
         row = self._inode_numbers[tree.mirror].distinct(path, row)
         return row.as_link() if row.target and not tree.follows(path) else row
+
+
+def _read(inode: Inode, offset: int, size: int, is_set_id: bool) -> bytes:
+    tree, path, row, callers = inode
+    if is_set_id and tree.refuses_set_id and not row.is_mine:
+        raise Denied(SET_ID, path)
+    data = tree.mirror.read(path, callers, offset, size)
+    if tree.native_code and not offset:
+        is_foreign = architecture_in(data) not in ("", tree.native_code)
+        if is_foreign and may_be_program(path, row.mode):
+            raise Denied(FOREIGN, path)
+    return data
 
 
 def _is_being_killed(thread: int) -> bool:

@@ -418,6 +418,7 @@ class ViewServer:
         )
         job.series = request["series"]
         job.source.since_ns = entries.whole(request["since"])
+        job.source.salt = request["salt"]
         job.source.has_label = request["has_label"]
         folders = {f"{top}/{p}".rstrip("/"): each for p, each in index.folders.items()}
         mirror = Mirror(job.source, self._cache, plan.points, folders)

@@ -16,8 +16,10 @@ from leoronic.inputs.file_status import Signature, has_size_and_time
 from node.contents import git_index
 from node.contents.content_store import digest_of_all, pieces_of
 from node.contents.filesystem import remove_tree, status_of
-from node.contents.manifest import Entry, InodeFate, Kind, Reach, stat_version
+from node.contents.manifest import Entry, InodeFate, Kind, Reach
 from node.contents.repositories import is_store
+from node.contents.unsent_versions import stat_version
+from node.kernel.file_calls import ask_served_version
 from node.view.directory_index import DirectoryIndex, Scope
 from node.view.places import is_installation, is_nodes
 from node.view.writes.outside_writes import OutsideWrites
@@ -201,14 +203,22 @@ class DirectoryLayer:
             entry = entry._replace(target=os.readlink(lower))
         elif kind is Kind.FILE:
             # Opening for writing copies a file up. Any other need not be fetched.
-            digest = stat_version(before.st_size, before.st_mtime_ns)
-            if now and digest == stat_version(now.st_size, now.st_mtime_ns):
+            if now and has_size_and_time(now, before.st_size, before.st_mtime_ns):
                 digest = digest_of_all(pieces_of(lower))
+            else:
+                digest = _unsent_version(lower, before)
             entry = entry._replace(size=before.st_size, digest=digest)
         if now and kind is Kind.FILE and git_index.is_index(path):
             entry = entry._replace(listing=git_index.listing_at(lower))
         look = Signature(before.st_mode, inode, before.st_size, before.st_mtime_ns, 0)
         self.beneath[path] = PlacedEntry(entry, look, lower=lower)
+
+
+def _unsent_version(lower: str, status: os.stat_result) -> str:
+    try:
+        return ask_served_version(lower)
+    except PermissionError:  # The task cannot have read it either.
+        return stat_version(status.st_size, status.st_mtime_ns)
 
 
 class OutsideLayer:

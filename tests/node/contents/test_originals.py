@@ -7,6 +7,7 @@ import pytest
 from node.contents.content_store import ContentStore
 from node.disk import PIECE_BYTES
 from node.errors import FileChanged
+from node.runs.home_checksums import HomeChecksums
 from node.workspace.inputs_in_place import InputsInPlace
 from node.workspace.snapshot import Snapshot
 
@@ -41,16 +42,56 @@ def site(tmp_path):
     return Site(tmp_path)
 
 
-@pytest.mark.parametrize("is_explained", [False, True])
-def test_an_edit_during_a_transfer_stops_it_before_the_next_piece(site, is_explained):
+@pytest.mark.parametrize("has_chmod", [False, True])
+def test_an_edit_during_a_transfer_stops_it_before_the_next_piece(site, has_chmod):
     pieces = site.store.pieces(site.digest)
     assert next(pieces) == site.data[:PIECE_BYTES]
     site.edit_in_secret()
-    if is_explained:
+    if has_chmod:
         site.file.chmod(0o604)
-    with pytest.raises(BlockingIOError if is_explained else FileChanged):
+    with pytest.raises(FileChanged):
         next(pieces)
-    assert site.changed == ([] if is_explained else [site.digest])
+    assert site.changed == [site.digest]
+
+
+def test_a_transfer_goes_on_after_a_chmod(site):
+    pieces = site.store.pieces(site.digest)
+    first = next(pieces)
+    site.file.chmod(0o604)
+    assert first + b"".join(pieces) == site.data
+
+
+def test_a_new_status_is_compared_once_even_across_a_restart(site, monkeypatch):
+    b"".join(site.store.pieces(site.digest))
+    site.file.chmod(0o604)
+    site.store.originals.locate(site.digest)
+    site.restart()
+    monkeypatch.delattr(os, "pread")
+    reference, _ = site.store.originals.locate(site.digest)
+    assert site.store.originals.checks.is_intact(reference, str(site.file))
+
+
+def test_a_file_that_was_read_without_a_checksum_is_not_replaced_in_doubt(site):
+    originals, path = site.store.originals, str(site.file)
+    originals.checks.note_unchecked_read(originals.locate(site.digest)[0])
+    assert originals.checks.is_intact(originals.locate(site.digest)[0], path)
+    site.edit_in_secret()
+    assert b"".join(site.store.pieces(site.digest)) == site.file.read_bytes()
+    reference, _ = originals.locate(site.digest)
+    assert not originals.checks.is_intact(reference, path)
+    assert not originals.checks.is_current(reference)
+
+
+def test_a_task_that_ends_at_once_leaves_most_of_its_file_unread(site):
+    os.truncate(site.file, 1 << 40)
+    snapshot = Snapshot(site.store, str(site.top))
+    snapshot.in_place = InputsInPlace(site.store, "node", {"a"}, False)
+    digest = snapshot.take((), [["a"]])[0].files[1].digest
+    checksums = HomeChecksums(site.store.originals.checks)
+    checksums.add(site.store.originals.locate(digest)[0])
+    checksums.start([digest])
+    checksums.finish(digest, until=0.0)
+    assert not checksums.is_whole(digest)
 
 
 def test_an_edit_during_a_copy_for_a_task_is_noticed(site):

@@ -14,7 +14,8 @@ from leoronic.inputs.tree import Tree
 from node.contents import cached_packs
 from node.contents.content_store import ContentStore
 from node.view.caller import file_service, file_source, indexing
-from node.view.caller.kept_versions import FetchNotes, KeptVersions
+from node.view.caller.fetch_notes import FetchNotes
+from node.view.caller.kept_versions import KeptVersions
 from node.view.chunk_cache import ChunkCache
 from node.view.entries import CHUNK_BYTES
 from node.view.packs.footprint import PAGE_BYTES, Footprint, span

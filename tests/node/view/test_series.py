@@ -14,8 +14,9 @@ from node.remembered import Remembered, forget_all
 from node.view import places
 from node.view.caller import added_names, confirming, file_service, indexing
 from node.view.caller.added_names import AddedNames
+from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.file_source import FileSource, SourceSite
-from node.view.caller.kept_versions import FetchNotes, KeptVersions
+from node.view.caller.kept_versions import KeptVersions
 from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import ROWS_AT_ONCE, pack_index, parse_index
 from node.view.server.mirror import Mirror, MirrorSource, Unanswered

@@ -9,8 +9,9 @@ import pytest
 from leoronic.inputs.tree import Tree
 from node.view import entries
 from node.view.caller import file_service, indexing
+from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.file_source import FileSource, SourceSite
-from node.view.caller.kept_versions import FetchNotes, KeptVersions
+from node.view.caller.kept_versions import KeptVersions
 from node.view.chunk_cache import ChunkCache
 from node.view.server.mirror import LOOKUPS_MAX, Mirror, MirrorSource, Unanswered
 from node.view.server.tracing import Coverage

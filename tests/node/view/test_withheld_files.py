@@ -27,9 +27,10 @@ from node.running.interfaces import GrantedRun
 from node.runs.dummy_way import DummyWay
 from node.view import entries
 from node.view.caller import file_service, indexing
+from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.file_service import HOME
 from node.view.caller.file_source import FileSource, SourceSite
-from node.view.caller.kept_versions import FetchNotes, KeptVersions
+from node.view.caller.kept_versions import KeptVersions
 from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import OuterScope, parse_index, read_index
 from node.view.server.mirror import Mirror, MirrorSource

@@ -14,8 +14,9 @@ from leoronic.inputs.privacy import Consent
 from leoronic.inputs.tree import Tree
 from node.view import entries
 from node.view.caller import file_service, indexing
+from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.file_source import FileSource, SourceSite
-from node.view.caller.kept_versions import FetchNotes, KeptVersions
+from node.view.caller.kept_versions import KeptVersions
 from node.view.view_frames import split_message
 
 PRIVATE = {

@@ -7,7 +7,8 @@ import pytest
 
 from leoronic.inputs.tree import Tree
 from node.view.caller import file_service, file_source, indexing
-from node.view.caller.kept_versions import FetchNotes, KeptVersions
+from node.view.caller.fetch_notes import FetchNotes
+from node.view.caller.kept_versions import KeptVersions
 from node.view.entries import CHUNK_BYTES, short_hash
 from node.view.view_frames import split_message
 

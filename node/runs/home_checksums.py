@@ -1,0 +1,96 @@
+"""Checksums of the files in place that runs read on the caller's own machine.
+
+Those reads pass the node by, so it reads the files too: their beginning before the
+first run, and the rest in a thread meanwhile. A task that ends much sooner has used
+little of its file, and the rest then stays unread (D23).
+
+Everything here may block.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from contextlib import suppress
+from functools import partial
+from typing import Sequence
+
+from node.contents.reference_checks import ReferenceChecks
+from node.contents.references import Reference
+from node.contents.seen_bytes import SeenBytes
+from node.disk import PIECE_BYTES, PathLocks, open_unblocked
+from node.futures import NEVER
+
+EARLY_BYTES = PIECE_BYTES  # are read before the first run, and spare most a thread
+
+
+class HomeChecksums:
+    """Takes the checksums of some files, each while it has its reference's status."""
+
+    def __init__(self, checks: ReferenceChecks) -> None:
+        self._checks = checks
+        self._references: dict[str, Reference] = {}  # by digest
+        self._gaps: dict[str, list[tuple[int, int]]] = {}  # to be read, from the last
+        self._deadlines: dict[str, float] = {}  # by digest, once its run has ended
+        self._locks = PathLocks()
+        self._is_stopped = False
+
+    def add(self, reference: Reference) -> None:
+        """Take note of a file, before any run reads it."""
+        gaps = SeenBytes(reference.seen or "").gaps(0, reference.added.size)
+        self._references[reference.digest] = reference
+        self._gaps[reference.digest] = gaps[::-1]
+
+    def start(self, digests: Sequence[str]) -> None:
+        """Begin to read some of the files, in this order."""
+        room = EARLY_BYTES
+        for digest in digests:
+            if room > 0:
+                room -= self._read(digest, until=0.0)
+        if not all(map(self.is_whole, digests)):
+            thread = threading.Thread(target=self._work, args=[digests], daemon=True)
+            with suppress(RuntimeError):  # No thread can be started; `finish` reads.
+                thread.start()
+
+    def stop(self) -> None:
+        """End that reading. Does not block."""
+        self._is_stopped = True
+
+    def is_whole(self, digest: str) -> bool:
+        """Return whether all of a file was read before anything happened to it."""
+        return not self._gaps[digest]
+
+    def finish(self, digest: str, until: float) -> None:
+        """Read a last piece of a file, or more until a time of the monotonic clock."""
+        self._deadlines[digest] = until
+        self._read(digest, until)
+
+    def _work(self, digests: Sequence[str]) -> None:
+        for digest in digests:
+            if digest not in self._deadlines:
+                self._read(digest, NEVER)
+
+    def _read(self, digest: str, until: float) -> int:
+        """Read at least one piece, if any is left; return how many bytes were read."""
+        reference = self._references[digest]
+        gaps = self._gaps[digest]
+        total = 0
+        if reference.seen is None or not gaps or self._is_stopped:
+            return 0
+        note_read = partial(self._checks.note_read, reference)
+        with self._locks.held(digest), suppress(OSError):
+            with open_unblocked(reference.path) as file:
+                while gaps and not self._is_stopped:
+                    start, stop = gaps[-1]
+                    data = os.pread(
+                        file.fileno(), min(PIECE_BYTES, stop - start), start
+                    )
+                    if not (data and note_read(file, start, data)):
+                        break
+                    start += len(data)
+                    total += len(data)
+                    gaps[-1:] = [(start, stop)] if start < stop else []
+                    if time.monotonic() >= self._deadlines.get(digest, until):
+                        break
+        return total
