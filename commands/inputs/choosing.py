@@ -97,7 +97,6 @@ class InputRequest(NamedTuple):
     staged: str = ""  # the folder in which a pool has put its own choice
     umask: int | None = None  # the caller's, if it is known
     can_mount: bool = True  # whether the caller's own machine has views
-    mirrors: bool = False  # --mirror
     copying: Copying = Copying.ALWAYS
     trusts_views: bool = False  # whether the tasks can do without weaker ways
 
@@ -164,9 +163,6 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
     surveys = []
     if request.shell is not None:
         surveys.append(_survey(site, tree, request, plan, code))
-        if request.mirrors and surveys[0].unkept_status:
-            yield surveys[0]  # The call is refused. Reading would change access times.
-            return
         # With an index of the directory, a task can still get any sendable file later.
         if surveys[0].is_listed and not request.is_dry_run:
             shared, *parts = (part.omitting(UNSENDABLE) for part in (shared, *parts))
