@@ -68,7 +68,9 @@ def cut_file(site: WorkSite, fields: Json) -> Iterator[Json]:
         whole = _reference_to_whole(site, real_path(path))
         with open(whole.path, "rb") as file:
             whole = marked(whole, file.fileno(), whole.added.size)
-            cutter = Cutter(file, name, whole.added.size, CutRules(*rules), header_lines)
+            cutter = Cutter(
+                file, name, whole.added.size, CutRules(*rules), header_lines
+            )
             yield from _cut(cutter, whole, file.fileno(), pieces)
             status = os.fstat(file.fileno())
             if not _keeps_its_end(whole, file.fileno(), status):

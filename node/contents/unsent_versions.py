@@ -6,6 +6,7 @@ Such a file has no hash, because the task may not have read it. Its version is
 
 where SEEN is what the view has served of it (seen_bytes.py). Until format 6, a version
 has only the first two numbers. So does that of a file which the task could not open.
+Comparing may block on the disk.
 """
 
 from __future__ import annotations
@@ -39,10 +40,10 @@ def served_version(stamp: Stamp, seen: SeenBytes) -> str:
 
 
 def has_unsent_version(version: str, path: str, status: os.stat_result) -> bool:
-    """Return whether a file is known to be as a task saw it. Blocks on the disk."""
+    """Return whether a file is known to be as a task saw it. Raises OSError."""
     if version.startswith(PREFIX):
         words = version.split()[1:]
-        with suppress(OSError, ValueError):
+        with suppress(ValueError):
             size, modified_ns, *more = map(int, words[:4])
             if not more:
                 return has_size_and_time(status, size, modified_ns)
@@ -58,6 +59,8 @@ def has_seen_bytes(seen: SeenBytes, path: str, status: os.stat_result) -> bool:
     """Return whether a file with some status has all that was read. Raises OSError."""
     if not seen.is_comparable(status.st_size):
         return False
+    if not seen.spans:
+        return True
     with open_unblocked(path) as file:
         is_equal = seen.matches(file.fileno())
     return is_equal and is_undisturbed(stamp_of(status), os.stat(path))

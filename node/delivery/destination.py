@@ -6,6 +6,7 @@ import os
 import stat
 from contextlib import suppress
 
+from leoronic.inputs.file_status import Likeness, compare_path, stamp_of
 from leoronic.inputs.tree import real_path
 from node.contents import sqlite_files
 from node.contents.content_store import ContentStore, digest_of_all, pieces_of
@@ -45,13 +46,21 @@ class DeliverySite:
         self.locked = PathLocks().held
 
     def is_unhashed_base(self, base: str, path: str, status: os.stat_result) -> bool:
-        """Return whether a file is as a task saw it, if it was unsent or in place."""
-        is_equal = has_unsent_version(base, path, status)
-        if is_in_place(base):
-            originals = self.contents.originals
-            with suppress(OSError):
-                for reference in originals.references(base)[:1]:
-                    is_equal = originals.checks.is_intact(reference, path)
+        """Return whether a file is as a task saw it, if it was unsent or in place.
+
+        Raises OSError if its disk is away, since that says nothing about the file.
+        """
+        try:
+            if not is_in_place(base):
+                is_equal = has_unsent_version(base, path, status)
+            else:
+                originals = self.contents.originals
+                references = originals.references(base)[:1]
+                is_equal = any(originals.checks.is_intact(r, path) for r in references)
+        except OSError:
+            if compare_path(stamp_of(status), path) is Likeness.AWAY:
+                raise
+            return False
         return is_equal and not sqlite_files.has_log(path)
 
     def is_as_given(self, base: str, path: str, status: os.stat_result) -> bool:

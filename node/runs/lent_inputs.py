@@ -33,7 +33,7 @@ from records.digests import is_in_place
 from records.ended import INPUT_CHANGED, Lack, Void
 from records.record import Record
 
-# Of a larger file that all tasks share, they probably read only parts.
+# If the files that tasks share are larger together, they probably read only parts.
 SHARED_BYTES_MAX = 256 << 20
 
 
@@ -63,6 +63,7 @@ class LentInputs:
         self._changed: set[str] = set()  # paths that had changed before the start
         self._direct: dict[Entry, str] = {}  # the user's files in a layer: real paths
         self._references: dict[str, Reference] = {}  # by path, as at the start
+        self._sampled: set[str] = set()  # the paths of those that get no checksum
         self._checksums = HomeChecksums(contents.originals.checks)
 
     def begin(self, first: Record, shown: str) -> Void | None:
@@ -79,8 +80,9 @@ class LentInputs:
             except FileChanged:
                 self._changed.add(path)
         found = [self._in_place[path] for path in self._references]
+        self._sampled = self._read_in_parts(first)
         if not (self._is_all or self._job.index.scope.caseless):
-            for entry in lending.worth_a_layer(found):
+            for entry in filter(self._may_pass_server, lending.worth_a_layer(found)):
                 self._direct[entry] = os.path.realpath(
                     self._references[entry.path].path
                 )
@@ -90,8 +92,30 @@ class LentInputs:
             if not is_as_written(f"{shown}/{path}", entry.size, entry.time_ns):
                 self._job.hides_inputs = True
                 raise OSError(f"its view lacks {path}, so it gets a copy")
-        self._checksums.start([e.digest for e in found if not _is_sampled(e, first)])
+        self._checksums.start([e.digest for e in found if e.path not in self._sampled])
         return self.void_of(first) if self._changed else None
+
+    def _read_in_parts(self, record: Record) -> set[str]:
+        shared = {
+            path: reference.added.size
+            for path, reference in self._references.items()
+            if reference.owner or reference.digest in record.needs.data.divisible
+        }
+        return set(shared) if sum(shared.values()) > SHARED_BYTES_MAX else set()
+
+    def _may_pass_server(self, entry: Entry) -> bool:
+        """Return False if a delivery may need the server's checksums of a file."""
+        reference = self._references[entry.path]
+        return not (entry.path in self._sampled and _will_be_unsure(reference))
+
+    def is_known_by_server(self, entry: Entry) -> bool:
+        """Return whether only the view's server can say what a run saw of an input."""
+        if entry.path not in self.unstored or entry in self._direct:
+            return False
+        is_whole = entry.path in self._references and self._checksums.is_whole(
+            entry.digest
+        )
+        return is_in_place(entry.digest) and not is_whole
 
     def close(self) -> None:
         """Stop reading the inputs. Does not block."""
@@ -131,29 +155,23 @@ class LentInputs:
                 return void_by_touch(entry.path, record)
         return None
 
-    def note_reads(self, run: FinishedRun, written: Collection[str]) -> Void | None:
-        """Complete the checksums for a run that has replaced or removed some paths.
-
-        Returns why it is void, if nothing can show which version it has replaced.
-        """
+    def note_reads(self, run: FinishedRun, written: Collection[str]) -> None:
+        """Complete the checksums for a run that has replaced or removed some paths."""
         used = dict(self._named_by(run.record))
         used.update((p, self._in_place[p]) for p in written if p in self._in_place)
         until = time.monotonic() + run.took_s  # A longer reading is not worth it.
         for number, path in enumerate(p for p in used if p in self._references):
             entry = used[path]
             reference = self._references[path]
-            if not _is_sampled(entry, run.record):
-                if path in written and _will_be_unsure(reference):
+            is_needed = path in written and entry in self._direct
+            if path not in self._sampled:
+                if is_needed and _will_be_unsure(reference):
                     self._checksums.finish(entry.digest, NEVER)
                 elif not number or time.monotonic() < until:
                     self._checksums.finish(entry.digest, until)
             if not self._checksums.is_whole(entry.digest):
-                is_kept = entry.digest in self._contents.held
-                if path in written and not is_kept and self._is_doubtful(entry):
-                    return void_by_touch(path, run.record)
                 with suppress(OSError):  # No note at all is safe too.
                     self._contents.originals.checks.note_unchecked_read(reference)
-        return None
 
     def _is_doubtful(self, entry: Entry) -> bool:
         """Return whether a file may have had other contents since the start."""
@@ -171,10 +189,6 @@ class LentInputs:
         for path in self._in_place if record.needs.data.unlisted_bytes else paths:
             if path in self._in_place:
                 yield path, self._in_place[path]
-
-
-def _is_sampled(entry: Entry, record: Record) -> bool:
-    return entry.size > SHARED_BYTES_MAX and entry.digest in record.needs.data.divisible
 
 
 def _will_be_unsure(reference: Reference) -> bool:

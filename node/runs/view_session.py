@@ -117,6 +117,7 @@ class ViewSession:
             "trace": trace_path,
             "is_full": self.way is Way.FULL,
             "is_local": job.is_local,
+            "is_at_home": job.caller.is_here,
             "since": job.since_ns,
             "salt": submitter.listed_us if submitter else 1,
             "has_label": bool(self._record.label),

@@ -368,7 +368,7 @@ class ViewWay:
                 void = void or self._read_layers(run, workspace)
             if void is None and self._lent is not None and run.is_wanted:
                 written = workspace.beneath if has_written else ()
-                void = self._lent.note_reads(run, written)
+                self._lent.note_reads(run, written)
             if void:
                 return CollectedRun(void=void)
             directory.notes += self._left_on_node.notes(
@@ -398,7 +398,11 @@ class ViewWay:
             workspace.originals = self._layers.originals
         try:
             layer = DirectoryLayer(
-                workspace.path, self._lowers, workspace.placed, given
+                workspace.path,
+                self._lowers,
+                workspace.placed,
+                given,
+                is_served=self._lent.is_known_by_server if self._lent else None,
             )
             workspace.beneath = layer.beneath
             if run.is_last:

@@ -65,6 +65,7 @@ class BeginRequest(TypedDict):
     trace: str  # the path of the grant's trace, or ''
     is_full: bool  # The caller's whole machine is shown, not only the directory.
     is_local: bool  # The caller's files can be read directly.
+    is_at_home: bool  # This node is the caller itself.
     since: int  # see Requester.since_ns
     salt: int  # see FileRow
     has_label: bool

@@ -7,10 +7,12 @@ import pytest
 
 from records.ways import Way
 from tests.support.clusters.every_way import in_ways
-from tests.support.clusters.large_data import SMALL_LIMIT, Gate, library, sums
+from tests.support.clusters.large_data import Gate, library, sums
 from tests.support.faults.disk_kinds import disk_of_kind
 
-SETTINGS_OF_NODES = SMALL_LIMIT
+# Files that were fetched for dummies stay for minutes. With a limit of its own, this
+# file shares no cluster with the tests that wait for copies to go.
+SETTINGS_OF_NODES = {"LEORONIC_COPY_LIMIT": "1000000"}
 LATER = "leoronic_map --no-copy --no-wait --name job"
 OLD = "touch -d 2020-01-01"
 UNSENT = "$(printf %x {})"  # Nothing but a run shows which file that is.
@@ -111,6 +113,19 @@ def test_a_short_task_replaces_a_large_file_without_a_backup(caller, on_disk, ki
     disk, data = on_disk(kind, 30_000_000)
     caller.check("leoronic_map 'head -c 9 {} >new; mv new {}' -- a", disk)
     assert files_in(disk) == {"a": sums(data[:9])}
+
+
+@in_ways(Way.LOCAL, Way.FULL)
+def test_shared_files_are_compared_only_as_far_as_they_were_read(caller, on_disk):
+    (disk, _), gate = on_disk("sshfs"), Gate(caller)
+    caller.check(f"truncate -s 200M a b c; {OLD} a b c", disk)
+    line = f"test {{}} = 2 || {{ head -qc 5 a b >new; rm a b c; {gate.line}; }}"
+    wait = f"until test -e {caller.shared}/began; do sleep 0.05; done"
+    edit = f"{wait}; {retag()}; touch {caller.shared}/go"
+    err = caller.sh(
+        f"({edit}) & leoronic_map --no-copy --mirror '{line}' -- 2 1", disk
+    )[2]
+    assert sorted(os.listdir(disk)) == ["a", "new"] and "a was not removed" in err, err
 
 
 @in_ways(Way.LOCAL, Way.FULL)

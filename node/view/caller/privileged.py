@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Iterable
 
+from leoronic.inputs.file_status import Stamp, stamp_of
 from leoronic.inputs.remote_mounts import RemoteMounts
 from node.view.entries import FOLDER, FileRow, Folder
 from node.view.places import descent
@@ -40,12 +41,12 @@ def programs_in(folders: Iterable[str]) -> dict[str, FileRow]:
     local = (f for f in folders if f.startswith("/") and not remote.resolve(f)[0])
     for folder in set(map(os.path.realpath, local)):
         with suppress(OSError):
-            programs.update(_programs_in(folder, os.stat(folder).st_ctime_ns))
+            programs.update(_programs_in(folder, stamp_of(os.stat(folder))))
     return programs
 
 
 @lru_cache(maxsize=256)
-def _programs_in(folder: str, version: int) -> dict[str, FileRow]:
+def _programs_in(folder: str, stamp: Stamp) -> dict[str, FileRow]:
     programs = {}
     for each in list(os.scandir(folder)):
         with suppress(OSError):

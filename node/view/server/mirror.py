@@ -49,6 +49,7 @@ from node.view.server import local_programs
 from node.view.trace_file import TraceFile
 from node.view.view_frames import Head
 from records.checks import sequence, string
+from records.digests import is_in_place
 
 BATCH_CHUNKS = 8  # in one request
 COMPARED_CHUNKS = 16  # in one request, if they are probably here already
@@ -83,6 +84,7 @@ class MirrorSource:
         self.scope = scope
         self.is_local = is_local  # The caller's files can be read directly.
         self.since_ns = 0  # see Requester
+        self.is_at_home = is_local  # This node is the caller itself.
         self.salt = 1  # see FileRow
         self.has_label = True  # Otherwise nothing can resume it, so no read is noted.
         self.trace: TraceFile | None = None
@@ -565,6 +567,8 @@ class Mirror:
                 raise Unanswered
 
     def _read_directly(self, path: str, row: FileRow, offset: int, end: int) -> bytes:
+        if is_in_place(self.inputs.get(path, "")) and not self.source.is_at_home:
+            return b""  # The caller has to note what is read.
         try:
             with open(path, "rb", 0) as file:
                 data = os.pread(file.fileno(), end - offset, offset)

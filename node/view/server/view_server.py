@@ -418,6 +418,7 @@ class ViewServer:
         )
         job.series = request["series"]
         job.source.since_ns = entries.whole(request["since"])
+        job.source.is_at_home = request["is_at_home"]
         job.source.salt = request["salt"]
         job.source.has_label = request["has_label"]
         folders = {f"{top}/{p}".rstrip("/"): each for p, each in index.folders.items()}

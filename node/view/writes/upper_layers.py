@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import stat
 from contextlib import contextmanager, suppress
-from typing import Collection, Container, Iterator, Mapping, Sequence
+from typing import Callable, Collection, Container, Iterator, Mapping, Sequence
 
 from leoronic.inputs.file_status import Signature, has_size_and_time
 from node.contents import git_index
@@ -78,7 +78,8 @@ class DirectoryLayer:
 
     Afterwards the workspace is an ordinary directory, and `beneath` completes the
     baseline with which it is compared. `given` are the inputs that the `lowers` have.
-    A layer that `is_live` is still mounted, and stays as it is.
+    A layer that `is_live` is still mounted, and stays as it is. An input that
+    `is_served` gets its version like a file that was not sent.
     """
 
     def __init__(
@@ -88,12 +89,14 @@ class DirectoryLayer:
         placed: Collection[str],
         given: Mapping[str, Entry],
         is_live: bool = False,
+        is_served: Callable[[Entry], bool] | None = None,
     ) -> None:
         self.beneath: dict[str, PlacedEntry] = {}
         self._upper = upper
         self._lowers = lowers
         self._placed = placed
         self._given = given
+        self._is_served = is_served
         self._is_live = is_live
         with in_turn(len(placed)):
             self._walk("", hides_lower=False, has_lower=True)
@@ -199,14 +202,12 @@ class DirectoryLayer:
         if path in self._given:  # A copy cannot be told from a new file in its place.
             entry = self._given[path]
             inode = inode if kind is Kind.DIRECTORY else NO_INODE
+            if self._is_served is not None and self._is_served(entry):
+                entry = entry._replace(digest=_unsent_version(lower, before, now))
         elif kind is Kind.LINK:
             entry = entry._replace(target=os.readlink(lower))
         elif kind is Kind.FILE:
-            # Opening for writing copies a file up. Any other need not be fetched.
-            if now and has_size_and_time(now, before.st_size, before.st_mtime_ns):
-                digest = digest_of_all(pieces_of(lower))
-            else:
-                digest = _unsent_version(lower, before)
+            digest = _unsent_version(lower, before, now)
             entry = entry._replace(size=before.st_size, digest=digest)
         if now and kind is Kind.FILE and git_index.is_index(path):
             entry = entry._replace(listing=git_index.listing_at(lower))
@@ -214,11 +215,16 @@ class DirectoryLayer:
         self.beneath[path] = PlacedEntry(entry, look, lower=lower)
 
 
-def _unsent_version(lower: str, status: os.stat_result) -> str:
+def _unsent_version(
+    lower: str, before: os.stat_result, now: os.stat_result | None
+) -> str:
+    # Opening for writing copies a file up. Any other need not be fetched.
+    if now and has_size_and_time(now, before.st_size, before.st_mtime_ns):
+        return digest_of_all(pieces_of(lower))
     try:
         return ask_served_version(lower)
     except PermissionError:  # The task cannot have read it either.
-        return stat_version(status.st_size, status.st_mtime_ns)
+        return stat_version(before.st_size, before.st_mtime_ns)
 
 
 class OutsideLayer:

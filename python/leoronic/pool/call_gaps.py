@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from ..inputs.call_files import WorkspaceFiles
+from ..inputs.file_status import is_touched_since
 from ..inputs.states import ABSENT, DIRECTORY, SPECIAL, is_listed, lies_in, status_at
 from ..messages import Look, Report, Result, Seen, Sight, Use, Whose
 from .file_checks import is_older, state_here
@@ -92,7 +93,8 @@ def is_missed(look: Look, view: WorkspaceFiles) -> bool:
     if bool(look.state) == bool(state_here(look, view)):
         return False
     status = status_at(os.path.join(view.home, look.path))
-    is_old = status is not None and time.time() > status.st_ctime + SHARED_DISK_S
+    since_ns = int((time.time() - SHARED_DISK_S) * 1e9)
+    is_old = status is not None and not is_touched_since(status, since_ns)
     return look.whose is Whose.COPY or is_old
 
 

@@ -9,6 +9,7 @@ from typing import NamedTuple, Sequence
 
 from ..calls import Future
 from ..inputs.call_files import WorkspaceFiles
+from ..inputs.file_status import is_touched_since
 from ..inputs.states import ABSENT, contents_at, is_file, status_at
 from ..messages import Look, Report, Result, Seen, Use, Whose
 from .call_gaps import unseen
@@ -86,7 +87,12 @@ class StoredResult(NamedTuple):
         if self.seen is None:  # Version 1.2 noted only the files that it had sent.
             named = filter(None, map(status_at, files.outside))
             submitted = time.time() - time.monotonic() + call.submitted_at
-            if any(link.status.ended_at < s.st_ctime < submitted for s in named):
+            earlier = (
+                s for s in named if not is_touched_since(s, int(submitted * 1e9))
+            )
+            if any(
+                is_touched_since(s, int(link.status.ended_at * 1e9)) for s in earlier
+            ):
                 return False
             return (
                 not files.uses_files

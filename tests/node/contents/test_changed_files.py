@@ -26,8 +26,9 @@ from node.delivery.destination import DeliverySite
 from node.errors import FileChanged
 from node.workspace.inputs_in_place import InputsInPlace
 from node.workspace.snapshot import Snapshot
+from tests.support import requires
 from tests.support.faults.disk_kinds import PROGRAMS, disk_of_kind, require_disk
-from tests.support.helpers import CHECKOUT
+from tests.support.helpers import CHECKOUT, until
 
 SIZE = 20_000
 STEPS = 60
@@ -165,3 +166,18 @@ def test_the_answers_agree_with_the_bytes(tmp_path, kind, seeds):
     code = f"import node, sys, {module} as it; it.run_seeds(*sys.argv[1:])"
     words = [sys.executable, "-c", code, kind, str(tmp_path), *seeds.split()]
     assert subprocess.call(["unshare", "--mount", *words], cwd=str(CHECKOUT)) == 0
+
+
+@pytest.mark.slow
+def test_a_disk_that_does_not_answer_is_away_and_no_change(tmp_path):
+    requires.as_root("TESTS_MOUNTS" in os.environ, "needs the mounts of tests/run")
+    with disk_of_kind("sshfs", tmp_path / "disk") as disk:
+        sequence = Sequence(disk, tmp_path / "state", 0)
+        sequence.add_job()
+        job, path, status = sequence.jobs[0], sequence.path, os.stat(sequence.path)
+        assert compare_path(job.stamp, path + ".gone") is Likeness.CHANGED
+        disk.kill_server()
+        until("it is away", lambda: compare_path(job.stamp, path) is Likeness.AWAY)
+        for base in job.digest, job.unsent:
+            with pytest.raises(OSError):
+                DeliverySite(None, None, sequence.store).is_as_given(base, path, status)
