@@ -47,6 +47,7 @@ async def _serve(role: Role, stream: Stream, job: str) -> None:
         directory_listing.changed_since_fetched,
         directory_listing.project_above,
         outside_versions.changed_outside,
+        outside_versions.note_final_versions,
         replaced.replaced_programs,
         survey.installed_programs,
         versions_in_place.first_changed,

@@ -168,6 +168,7 @@ FIELDS: dict[str, tuple[str, Parser[object]]] = {  # JSON name -> attribute of R
     "fail": ("undelivered", _message),
     "lost": ("lost_attempt", NUMBER),
     "won": ("winner", _run_key),
+    "waits": ("waits", NUMBER),
     "val": ("value", text_to(COMMAND_BYTES_MAX)),
     "runs": ("runs", _runs),
 }

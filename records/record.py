@@ -98,6 +98,7 @@ class NewTask(NamedTuple):
     home: str = ""  # NODE:DIRECTORY
     value: str = ""  # of a map: the value that this task is for
     key: str = ""  # from Adder.reserve, if it must be known before the task is added
+    waits: int = 0  # see Record
 
 
 class Detail(TypedDict, total=False):
@@ -326,7 +327,7 @@ class Record:
     __slots__ = (
         "key order adder added name label origin home command needs value "
         "account deleted given_up upheld brought undelivered lost_attempt winner runs "
-        "released cancelled state digest text same group_shape"
+        "released cancelled waits state digest text same group_shape"
     ).split()
 
     def __init__(self, key: str = "", order: int = 0) -> None:
@@ -348,6 +349,7 @@ class Record:
         self.released = False  # it does not wait for its submitter's programs
         self.brought = ""  # set once its results are delivered: HOME, or a remark
         self.undelivered = ""  # why delivery failed; ignored once `brought` is set
+        self.waits = 0  # of a job's first task: odd while the job is uncollected
         # These two are set only for tasks with second copies of a run; see `is_reserve`
         # and `telling_run`.
         self.lost_attempt = 0  # the last attempt whose original run was lost or gave up

@@ -8,7 +8,6 @@ rest is looked up for each row.
 from __future__ import annotations
 
 import glob
-import math
 import os
 import re
 import time
@@ -22,7 +21,7 @@ from commands.bash.known_programs import looks_like_code
 from commands.bash.mentions import Extent, Mention, Mentions, find_mentions
 from commands.bash.placeholders import Fields, RowKind, Template
 from commands.bash.scanner import MARKER
-from commands.inputs import local_ties, slurm_scripts, unkept_status
+from commands.inputs import local_ties, own_logs, slurm_scripts, unkept_status
 from commands.inputs.copy_plan import CallFiles, Copying, CopyPlan, plan_copies
 from commands.inputs.directory_listing import with_index
 from commands.inputs.outside_paths import OutsidePaths
@@ -40,7 +39,7 @@ from commands.software import code_variables
 from commands.software.searches import once_per_text
 from commands.software.survey import Shell, Survey, Surveyor
 from leoronic.inputs.file_choice import FileChoice, Omission, Reason
-from leoronic.inputs.file_status import has_exact_times
+from leoronic.inputs.file_status import has_exact_times, is_touched_since
 from leoronic.inputs.privacy import (
     Consent,
     PrivacyFilter,
@@ -99,6 +98,7 @@ class InputRequest(NamedTuple):
     can_mount: bool = True  # whether the caller's own machine has views
     copying: Copying = Copying.ALWAYS
     trusts_views: bool = False  # whether the tasks can do without weaker ways
+    shell_pid: str = ""  # of a map's caller; see own_logs.py
 
     def known_variables(self) -> dict[str, str]:
         """Return the variables with which the command's words are expanded."""
@@ -141,6 +141,7 @@ class ChosenInputs(NamedTuple):
     outside: Sequence[str]  # directories outside that the command may write to
     spellings: SpelledPaths = SpelledPaths()  # if the request asked for versions
     copies: CopyPlan = CopyPlan()  # without the paths that are in place
+    logs: Sequence[str] = ()  # the files to which the call's own output goes
 
 
 def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
@@ -189,6 +190,7 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
         outside=plan.outside,
         spellings=plan.spellings if request.wants_versions else SpelledPaths(),
         copies=stored.copies._replace(in_place=()),
+        logs=own_logs.logs_of(request.shell_pid),
     )
     yield from stored.later_batches
 
@@ -403,7 +405,6 @@ def existing_paths(site: WorkSite, request: Json) -> Json:
     """
     directory, paths, since = request
     existing = {}
-    before = since or math.inf
     with suppress(OSError):
         tree = Tree(directory, site.is_protected)
         for path in paths:
@@ -412,7 +413,9 @@ def existing_paths(site: WorkSite, request: Json) -> Json:
             with suppress(Outside):
                 location = tree.locate(path)
                 status = location.status
-                if status is not None and status.st_ctime <= before and location.path:
+                if status is None or not location.path:
+                    continue
+                if not (since and is_touched_since(status, int(since * 1e9))):
                     existing[path] = location.path
     return existing
 

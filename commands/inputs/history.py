@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Iterable, Mapping
+from typing import Iterable, Mapping, Sequence
 
 from commands.inputs.choosing import ChosenInputs
 from commands.port import remote_work
@@ -33,6 +33,7 @@ class History:
         self._reply = reply
         self._compared: dict[tuple[str, str], bool] = {}  # by path and version
         self._manifests: dict[str, Versions | None] = {}  # by digest
+        self._replaced: dict[str, Sequence[str]] = {}  # by the digest of a result
         self._changed: dict[Layer, list[str]] = {}
         self._shared_beyond: dict[Layer | None, list[str]] = {}
         small_files = set(reply.small_files)
@@ -45,6 +46,12 @@ class History:
             return {}
         worker = record.runs[record.telling_run() or ""].worker
         return await self._read(digest, size, worker, is_file=False)
+
+    async def replaced(self, record: Record) -> Versions:
+        """Return those results of a task that took the place of a file it was given."""
+        results = await self.results(record) or {}
+        paths = self._replaced.get(record.result_manifest().digest, ())
+        return {path: results[path] for path in paths}
 
     async def changes(self, record: Record, index: int) -> list[str] | None:
         """Return the inputs that differ between a task and one part of the reply.
@@ -83,6 +90,10 @@ class History:
             return True
         if not (any(map(is_in_place, both)) and all(map(DIGEST.fullmatch, both))):
             return False
+        return await self.is_on_disk(path, version)
+
+    async def is_on_disk(self, path: str, version: str) -> bool:
+        """Return whether a file itself has a version, whatever the reply says."""
         if (path, version) not in self._compared:
             from commands.inputs.versions_in_place import has_version
 
@@ -107,23 +118,31 @@ class History:
                 with suppress(OSError):
                     outline = await self._call.in_thread(originals.outline, digest)
             source = outline or await role.files.find(digest, size, node, is_file)
-            self._manifests[digest] = (
-                None if source is None else await self._call.in_thread(_load, source)
-            )
+            versions, replaced = await self._call.in_thread(_load, source)
+            self._manifests[digest] = versions
+            if replaced and not is_file:
+                self._replaced[digest] = replaced
         return self._manifests[digest]
 
 
-def _load(source: bytes | str | ManifestOutline) -> Versions | None:
+def _load(
+    source: bytes | str | ManifestOutline | None,
+) -> tuple[Versions | None, list[str]]:
+    """Return the versions in a manifest, and the paths that had another before."""
+    if source is None:
+        return None, []
     try:
         if isinstance(source, ManifestOutline):
             manifest = read_outline(source)
         else:
             manifest = load_manifest(source)
     except (BadManifest, OSError):
-        return None
+        return None, []
     outside = (e._replace(path="/" + e.path) for e in manifest.outside.values())
-    return {
+    versions = {
         entry.path: ABSENT if entry.kind is Kind.REMOVED else entry.version
         for entry in (*manifest.entries.values(), *outside)
         if entry.kind is not Kind.DIRECTORY
     }
+    given = (e for e in manifest.entries.values() if e.base and e.path in versions)
+    return versions, [e.path for e in given if e.base != versions[e.path]]

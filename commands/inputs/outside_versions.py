@@ -1,8 +1,9 @@
 """The versions of the files outside its directory that a map spells out. May block.
 
 A task on the caller's machine, or on a shared mount, reads such files directly, so no
-view notes them. Each add therefore notes their sizes and times, and a later map asks
-what has changed. commands/submit/outside_changes.py decides what follows from that.
+view notes them. Each add therefore notes their sizes and times, and so does the end of
+its job (final_versions.py). A later map asks what has changed, and whether between two
+such notes. commands/submit/outside_changes.py decides what follows from that.
 
 A *spelling* is an absolute path or pattern. It stands for the files that it matches,
 and for those in the folders that it matches.
@@ -14,6 +15,7 @@ import glob
 import os
 import re
 import stat
+import time
 from contextlib import suppress
 from enum import IntEnum
 from typing import Iterable, Iterator, Mapping, Sequence
@@ -22,6 +24,7 @@ from commands.bash.mentions import Extent, Mention
 from commands.inputs import outside_paths
 from commands.port.remote_work import Json, WorkSite
 from commands.software import code_variables
+from leoronic.inputs import file_status
 from leoronic.inputs.tree import TRANSIENT, Tree
 from node.software import probing
 from node.view import entries, places
@@ -59,6 +62,7 @@ class ChangeKind(IntEnum):
     NEW = 0
     REWRITTEN = 1
     REMOVED = 2
+    LATE = 3  # new, and it was not there when the job ended
 
 
 class OutsideChange(NamedTuple):
@@ -66,7 +70,10 @@ class OutsideChange(NamedTuple):
 
     path: str
     fate: ChangeKind
-    at: float  # when its status, or else that of a folder above it, last changed
+    # When its status, or else that of a folder above it, last changed. None if its disk
+    # does not tell that by this machine's clock.
+    at: float | None
+    is_during_job: bool  # It may have happened between an add and the end of its job.
 
 
 class SpellingCollector:
@@ -200,75 +207,129 @@ def _version(status: os.stat_result) -> int:
 
 def note_versions(state: str, listed_us: int, spellings: SpelledPaths) -> None:
     """Note the versions for the add that has listed its directory at some time."""
+    _note(state, f"add {listed_us}", spellings.distinct())  # No label has a space.
+
+
+def note_final_versions(site: WorkSite, listed_us: Json) -> Json:
+    """A remote function: note the versions again, after the job of an add."""
+    _note(site.state, f"end {listed_us}", _noted(site.state, f"add {listed_us}")[0])
+    time.sleep(file_status.TICK_S)  # From then on, an edit gives another version.
+
+
+def _note(state: str, name: str, spellings: Iterable[str]) -> None:
+    if os.path.exists(FetchNotes(state).path_of(name)):
+        return
     looks = _Looks(state)
     versions: NamesByFolder = {
         spelling: {path: _version(each) for path, each in looks.at(spelling).items()}
-        for spelling in spellings.distinct()
+        for spelling in spellings
     }
     for spelling in set(looks.cut_short):
         versions[spelling] = {**versions[spelling], CUT_SHORT: 0}
     if versions:
         with suppress(OSError):  # The times of the files then have to do.
-            key = AddedNames(state, KIND).store(versions)
-            FetchNotes(state).append(_notes_of(listed_us), key)
+            FetchNotes(state).append(name, AddedNames(state, KIND).store(versions))
 
 
-def _notes_of(listed_us: int) -> str:
-    return f"add {listed_us}"  # No label has a space.
+def _noted(state: str, name: str) -> tuple[NamesByFolder, int]:
+    """Return the versions in a note, and its time in ns."""
+    with suppress(OSError, ValueError), open(FetchNotes(state).path_of(name)) as file:
+        versions = AddedNames(state, KIND).load(file.read())
+        return versions or {}, os.fstat(file.fileno()).st_mtime_ns
+    return {}, 0
 
 
 def changed_outside(site: WorkSite, request: Json) -> Json:
     """A remote function: return the changes since some adds, each by spelling.
 
-    Delivered results are left out. The spellings with too many files follow.
+    Each add comes with whether its tasks have ended, and the latest is first. The
+    job's `own` files are left out. The spellings with too many files follow.
     """
-    spellings, adds, delivered = request
-    results = set(delivered)
+    spellings, adds, own = request
+    ignored = set(own)
     looks = _Looks(site.state)
     changes = []
     now = {spelling: looks.at(spelling) for spelling in spellings}
-    for listed_us in adds:
-        noted: NamesByFolder = {}
-        path = FetchNotes(site.state).path_of(_notes_of(listed_us))
-        with suppress(OSError, ValueError), open(path) as file:
-            noted = AddedNames(site.state, KIND).load(file.read()) or {}
+    by_jobs: set[str] = set()  # the paths that this add or a later one may have changed
+    for listed_us, has_ended in adds:
+        first, _ = _noted(site.state, f"add {listed_us}")
+        if has_ended:
+            _note(site.state, f"end {listed_us}", first)
+        final, ended_ns = _noted(site.state, f"end {listed_us}")
         found: dict[str, list[OutsideChange]] = {}
         for spelling, files in now.items():
-            for change in _changes(noted.get(spelling), files, listed_us):
-                if not (results and os.path.realpath(change.path) in results):
-                    found.setdefault(spelling, []).append(change)
+            for path, fate in _changes(first.get(spelling), files, listed_us):
+                if ignored and os.path.realpath(path) in ignored:
+                    continue
+                status = _changed_status(path, files.get(path), fate, listed_us)
+                last = final.get(spelling) if has_ended else None
+                if last is None or not _is_later(last, ended_ns, path, files, status):
+                    if spelling in first or not first:  # Otherwise it had other values.
+                        by_jobs.add(path)
+                elif fate is ChangeKind.NEW and path not in last:
+                    fate = ChangeKind.LATE
+                is_exact = status is not None and file_status.has_exact_times(status)
+                at = status.st_ctime if status and is_exact else None
+                change = OutsideChange(path, fate, at, path in by_jobs)
+                found.setdefault(spelling, []).append(change)
         changes.append(found)
     return changes, looks.cut_short
 
 
+def _is_later(
+    final: Mapping[str, int],
+    ended_ns: int,
+    path: str,
+    now: Mapping[str, os.stat_result],
+    changed: os.stat_result | None,
+) -> bool:
+    """Return whether a file has certainly changed after its job's end was noted.
+
+    A file server's mount may show a worker's last write late. So its times can raise a
+    doubt, but they never remove one.
+    """
+    version = _version(now[path]) if path in now else None
+    if final.get(path) == version or (CUT_SHORT in final and path not in final):
+        return False
+    if changed is None or file_status.has_exact_times(changed):
+        return True
+    return file_status.is_touched_since(changed, ended_ns)
+
+
 def _changes(
     before: Mapping[str, int] | None, now: Mapping[str, os.stat_result], listed_us: int
-) -> Iterator[OutsideChange]:
+) -> Iterator[tuple[str, ChangeKind]]:
     """Compare files with the versions that were noted when a job was added.
 
     If none were noted, as for a job of version 1.4, only the times are compared.
     """
     for path, status in now.items():
-        if before is not None and path in before:
+        is_touched = file_status.is_touched_since(status, listed_us * 1000)
+        if before is None:
+            if is_touched:
+                yield path, ChangeKind.REWRITTEN
+        elif path in before:
             if before[path] != _version(status):
-                yield OutsideChange(path, ChangeKind.REWRITTEN, status.st_ctime)
-        elif status.st_ctime_ns > listed_us * 1000:
-            fate = ChangeKind.REWRITTEN if before is None else ChangeKind.NEW
-            yield OutsideChange(path, fate, status.st_ctime)
-        elif before is not None and CUT_SHORT not in before:  # Its folder was moved in.
-            yield OutsideChange(path, ChangeKind.NEW, _folder_change(path, listed_us))
+                yield path, ChangeKind.REWRITTEN
+        elif is_touched or CUT_SHORT not in before:
+            yield path, ChangeKind.NEW
     for path in before or ():
         if path != CUT_SHORT and path not in now and not os.path.isfile(path):
-            yield OutsideChange(
-                path, ChangeKind.REMOVED, _folder_change(path, listed_us)
-            )
+            yield path, ChangeKind.REMOVED
 
 
-def _folder_change(path: str, listed_us: int) -> float:
-    """Return the time of the nearest change above a path since an add, or else 0."""
+def _changed_status(
+    path: str, own: os.stat_result | None, fate: ChangeKind, listed_us: int
+) -> os.stat_result | None:
+    """Return the status that dates a change: a folder's, after a move or a removal."""
+    added_ns = listed_us * 1000
+    if own and (
+        fate is ChangeKind.REWRITTEN or file_status.is_touched_since(own, added_ns)
+    ):
+        return own
     for folder in reversed(list(places.descent(os.path.dirname(path)))):
         with suppress(OSError):
             status = os.lstat(folder)
-            if status.st_ctime_ns > listed_us * 1000:
-                return status.st_ctime
-    return 0.0
+            if file_status.is_touched_since(status, added_ns):
+                return status
+    return own

@@ -20,6 +20,7 @@ class Recipe(NamedTuple):
     sends: Sequence[str]
     files: Sequence[str]
     is_grouped: bool = False  # The task's value is several, quoted as for bash.
+    logs: Sequence[str] = ()  # the absolute paths to which its map's own output went
 
     def encode(self) -> tuple[str, ...]:
         """Return the form that `Workspace.recipe` holds."""
@@ -27,6 +28,7 @@ class Recipe(NamedTuple):
             "no-send" if self.no_send else "send",
             *(f"send={path}" for path in self.sends),
             *(f"file={path}" for path in self.files[:FILES_MAX]),
+            *(f"log={path}" for path in self.logs),
         ]
         if self.is_grouped:
             words.append("grouped")
@@ -50,6 +52,7 @@ def recipe_of(needs: Needs) -> Recipe | None:
         sends,
         [v for key, v in pairs if key == "file"],
         "grouped" in words,
+        [v for key, v in pairs if key == "log"],
     )
 
 

@@ -314,6 +314,7 @@ async def _input_request(
     call: Call, options: Options, values: Values, needs: Needs
 ) -> InputRequest:
     placeholders = values.fields or Fields()
+    has_log = options.verb == "map" and call.caller.has_variables
     return InputRequest(
         directory=call.cwd,
         commands=[values.command],
@@ -330,6 +331,7 @@ async def _input_request(
         staged=options.get("--staged"),
         can_mount=await machine_check.can_mount(call, call.ghost),
         umask=call.caller.umask,
+        shell_pid=(await call.caller.variable("BASHPID") or "") if has_log else "",
         copying=_copying(options),
         trusts_views=_trusts_views(call, options, needs),
     )
@@ -444,7 +446,7 @@ def with_inputs(needs: Needs, recipe: Recipe, reply: ChosenInputs, index: int) -
         layers=stored.layers,
         named=named,
         withheld=tuple(each.path for each in omitted if each.is_named)[:WITHHELD_MAX],
-        recipe=recipe._replace(files=names).encode(),
+        recipe=recipe._replace(files=names, logs=reply.logs).encode(),
     )
     files = [file for file in needs.files if file.digest == workspace.stdin][:1]
     files += [file for file in needs.files if file.name in PROFILE_NAMES]

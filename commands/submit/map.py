@@ -9,11 +9,11 @@ from cluster.scheduling.halting import is_halted
 from commands.adding.enqueue import add_to_queue
 from commands.adding.option_help import lists_options
 from commands.adding.options import Options
-from commands.following import causes, lookup
+from commands.following import causes, lookup, uncollected
 from commands.following.printing import BOTH
 from commands.following.summary import Summary
 from commands.following.task_list import TaskList
-from commands.inputs import hints
+from commands.inputs import final_versions, hints
 from commands.inputs.recipe import recipe_of
 from commands.port.call import Call
 from commands.port.errors import UsageError
@@ -21,11 +21,11 @@ from commands.port.wording import counted, listed
 from commands.submit import building, growing, pipepart, resuming, values
 from commands.submit.building import BuiltTasks
 from commands.submit.notifying import Notification
-from commands.submit.outside_changes import outlast_tick
-from commands.submit.resuming import Continuation
+from commands.submit.resuming import Continuation, EarlierTasks
 from commands.submit.steps import announce, give_hint, print_dry_run
 from commands.tasks import wait
-from records.record import Label, Record, State
+from node.contents.delivery_notes import backup_in
+from records.record import UNFINISHED, Label, Record, State
 
 
 @lists_options("map", besides="run")
@@ -56,11 +56,8 @@ async def map_(call: Call) -> int:
     home = building.home_of(call, options)
     prefix = building.name_prefix(sweep.command, home)
     earlier = await _earlier_tasks(call, options, prefix, home)
-    may_split = not (earlier or "--no-wait" in options)
-    built = await building.build(call, options, sweep, bool(earlier), may_split)
-    continuation, label = await _choose_job(
-        call, options, sweep, built, earlier, prefix
-    )
+    sweep, built, continuation = await _build(call, options, sweep, earlier)
+    continuation, label = await _choose_job(call, options, sweep, continuation, prefix)
     del earlier, sweep
     rows = [row for row in range(len(built.tasks)) if row not in continuation.reused]
     if rows:
@@ -94,35 +91,61 @@ def _check_halt(call: Call, options: Options, count: int) -> None:
 
 async def _earlier_tasks(
     call: Call, options: Options, prefix: str, home: str
-) -> TaskList:
+) -> EarlierTasks:
     """Return the tasks of earlier maps that this one may continue."""
     resumes = "--resume" in options
     if not resumes and ("--no-wait" in options or "--dry-run" in options):
-        return lookup.listing(call)
+        return EarlierTasks(lookup.listing(call))
     name = options.name or prefix
     return await resuming.earlier_tasks(
         call, name, not options.name, home, only_interrupted=not resumes
     )
 
 
+async def _build(
+    call: Call, options: Options, sweep: values.Values, earlier: EarlierTasks
+) -> tuple[values.Values, BuiltTasks, Continuation]:
+    """Make the tasks, and compare them with earlier ones.
+
+    If groups have converted values among others, do so again without the former.
+    """
+    may_split = not (earlier.tasks or "--no-wait" in options)
+    built = await building.build(call, options, sweep, bool(earlier.tasks), may_split)
+    if not earlier.tasks:
+        return sweep, built, Continuation(earlier.tasks, {}, {})
+    first = await resuming.continue_from(
+        call, earlier, built, sweep, reruns_missing="--resume" not in options
+    )
+    if not first.surplus:
+        return sweep, built, first
+    rows = (
+        [value for value in row if value not in first.surplus] for row in sweep.rows
+    )
+    sweep = sweep._replace(rows=list(filter(None, rows)))
+    sweep, built, rest = await _build(call, options, sweep, earlier)
+    return sweep, built, rest._replace(converted=first.converted, jobs=first.jobs)
+
+
 async def _choose_job(
     call: Call,
     options: Options,
     sweep: values.Values,
-    built: BuiltTasks,
-    earlier: TaskList,
+    continuation: Continuation,
     prefix: str,
 ) -> tuple[Continuation, str]:
     """Decide whether the map continues an earlier job or starts a new one.
 
-    Return how its rows relate to the `earlier` tasks, and the label for new tasks.
+    Return how its rows relate to the earlier tasks, and the label for new tasks.
     """
     resumes = "--resume" in options
-    continuation = afresh = Continuation(lookup.listing(call), {}, {})
-    if earlier:
-        continuation = await resuming.continue_from(
-            call, earlier, built, sweep, reruns_missing=not resumes
+    afresh = Continuation(lookup.listing(call), {}, {}, jobs=continuation.jobs)
+    for job in map(Label, continuation.stale):
+        call.err(
+            f"the interrupted job {job.name} has ended, so this is a new one. "
+            f"For the earlier output, see: leoronic_get_output {job.name}"
         )
+    uncollected.set_collected(call, continuation.stale, True)
+    _explain_conversions(call, continuation)
     _warn_of_outdated(call, continuation.outdated)
     if continuation.reused or (resumes and continuation.replaced):
         label = continuation.earlier[0].label
@@ -151,6 +174,10 @@ async def _run_job(
     earlier = continuation.earlier
     reused = continuation.reused
     replaced = continuation.replaced
+    jobs = {*continuation.jobs, label}
+    if waits:
+        uncollected.set_collected(call, jobs, False)
+        new[:1] = [task._replace(waits=1) for task in new[:1]]
     with notification:
         kept = (earlier.keys[index] for index in reused.values())
         later = 0 if built.rest is None else built.rest.remaining
@@ -168,17 +195,15 @@ async def _run_job(
     if not waits:
         if count:
             call.line(name)
-        return 0
+        return 1 if _spoiled(continuation) else 0
     # Earlier successes are silent when resuming. Attaching prints the whole output.
     records = _in_order(call, count, continuation, added, "--resume" in options)
     keys = [record.key for record in added]
     keys += [earlier.keys[index] for index in (*reused.values(), *replaced.values())]
     job = added[0].label if added else Label(label)
-    sample = added[0] if added else None
     del added
-    code = await _finish_map(call, records, job, count, keys, built)
-    if sample is not None:
-        await outlast_tick(call, sample)
+    code = await _finish_map(call, records, [job, *jobs], count, keys, built)
+    await final_versions.await_noted(call, job)
     await notification.report()
     return code
 
@@ -186,8 +211,9 @@ async def _run_job(
 async def resume_map(call: Call, records: TaskList, name: str, count: int) -> int:
     """Continue waiting for a map after this node has restarted for an update."""
     _say_on_interrupt(call, name, records[0].needs.data.is_large)
-    keys = list(call.core.queue.labels.get(records[0].label, ()))
-    return await _finish_map(call, records, Label(name), count, keys, None)
+    label = records[0].label
+    keys = list(call.core.queue.labels.get(label, ()))
+    return await _finish_map(call, records, [name, label], count, keys, None)
 
 
 def _say_on_interrupt(call: Call, name: str, reads_in_place: bool) -> None:
@@ -203,16 +229,18 @@ def _say_on_interrupt(call: Call, name: str, reads_in_place: bool) -> None:
 async def _finish_map(
     call: Call,
     records: TaskList,
-    job: Label,
+    labels: Sequence[str],
     count: int,
     keys: list[str],
     built: BuiltTasks | None,
 ) -> int:
     """Print the outputs of a map as its tasks finish, and return its exit code.
 
-    Afterwards the tasks in `keys` count as waited for by the shell. `built` is None if
-    the call was resumed after an update.
+    Afterwards the tasks in `keys` count as waited for by the shell, and the jobs with
+    these `labels` as collected. The first is the map's own. `built` is None if the call
+    was resumed after an update.
     """
+    job = Label(labels[0])
     name = job.name
     missing_files = hints.MissingFileErrors()
     is_resumed = built is None
@@ -225,6 +253,7 @@ async def _finish_map(
     call.bookmark.ends_as("map", lambda: {"name": name, "count": count})
     problems = await wait.attend(call, records, BOTH, observers=observers)
     call.forget(keys)
+    uncollected.set_collected(call, labels, True)
     code = await causes.report_failures(call, problems)
     if built is not None:
         first_key = keys[0] if keys else ""
@@ -289,6 +318,34 @@ def _warn_of_outdated(call: Call, records: Sequence[Record]) -> None:
         )
 
 
+def _spoiled(continuation: Continuation) -> list[str]:
+    """Return the files of values that are the results of failed tasks."""
+    head = continuation.earlier.head
+    return [p for p, i in continuation.converted.items() if head(i)[2] is State.FAILED]
+
+
+def _explain_conversions(call: Call, continuation: Continuation) -> None:
+    """Tell the user which files the line is not run on a second time."""
+    spoiled = _spoiled(continuation)
+    whole = sorted(continuation.converted.keys() - spoiled)
+    if whole:
+        call.err(
+            f"this line has already replaced {listed(whole, 3)}, and does not run on "
+            "its own results. For that, repeat it after its end, without --resume"
+        )
+    for path in spoiled[: causes.CAUSES_SHOWN]:
+        record = continuation.earlier[continuation.converted[path]]
+        backup = (
+            "your own backup" if path[0] == "/" else backup_in(record.brought, path)
+        )
+        call.err(
+            f"{path} is the partial result of a failed task, so it is not run again. "
+            f"Restore it from {backup}, also before a retry"
+        )
+    if len(spoiled) > causes.CAUSES_SHOWN:
+        call.err(f"the same holds for {listed(spoiled[causes.CAUSES_SHOWN :], 3)}")
+
+
 def _explain_continuation(
     call: Call, name: str, continuation: Continuation, options: Options
 ) -> None:
@@ -296,15 +353,22 @@ def _explain_continuation(
     resumes = "--resume" in options
     unit = "task" if "--max-args" in options or "--pipepart" in options else "value"
     reused = continuation.reused.values()
-    done = sum(continuation.earlier.head(index)[2] is State.DONE for index in reused)
-    if not resumes or done < len(reused):
-        unfinished = counted(len(reused) - done)
+    states = [continuation.earlier.head(index)[2] for index in reused]
+    done = states.count(State.DONE)
+    running = sum(state in UNFINISHED for state in states)
+    if not resumes or running:
+        unfinished = counted(running)
         call.err(f"attaching to {name}: {done} done, {unfinished} unfinished")
     if resumes and done:
         call.err(
             f"skipping {counted(done, unit)} that succeeded before. "
             f"For the output, see: leoronic_get_output {name}"
         )
+    if continuation.repeated:
+        path = next(filter(None, continuation.repeated), "")
+        why = f"{path} changed" if path else "an option, variable or input may differ"
+        count = counted(len(continuation.repeated), unit)
+        call.err(f"running {count} again, because {why}")
     if continuation.missing:
         call.err(
             f"the earlier results {listed(continuation.missing, 3)} are no longer "

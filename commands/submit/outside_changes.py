@@ -1,8 +1,10 @@
 """Whether a file outside the directory has changed since an earlier task used it.
 
 A line may name its outputs and logs just like its inputs, and on the caller's machine
-nothing sees which of them a task writes. So the time of a change decides: one that was
-made while no task of the job ran is the user's.
+or a shared mount nothing sees which of them a task writes. So a change is the user's if
+it was made while no task of the job ran. Any other is named, unless it is plainly an
+output. Only the times of runs at home are compared with those of files (D4); a run
+elsewhere may have been at any time between its add and the end of its job.
 """
 
 from __future__ import annotations
@@ -11,107 +13,145 @@ import glob
 import os
 from bisect import bisect
 from itertools import accumulate
-from typing import Iterator, Mapping, Sequence
+from typing import Collection, Iterator, Mapping, Sequence
 
-from commands.inputs.outside_versions import (
-    ChangeKind,
-    OutsideChange,
-    SpelledPaths,
-    changed_outside,
-)
+from commands.inputs.choosing import ChosenInputs
+from commands.inputs.final_versions import listed_us
+from commands.inputs.outside_versions import ChangeKind, OutsideChange, changed_outside
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.wording import listed
-from records.record import Phase, Record
+from leoronic.inputs.file_status import TICK_S
+from records.record import LIVING, UNFINISHED, Detail, Record, State
 from records.ways import Way, way_of
 
-TICK_S = 0.02  # by which the times of files may lag behind the clock
 NAMES_SHOWN = 3
+ADDED = ChangeKind.NEW, ChangeKind.LATE
 
 
 class OutsideChanges:
     """Finds the earlier tasks whose files outside the directory have changed.
 
-    Call `note` for every earlier task, then `look`, then `affects` for each task, and
+    Call `note` for every earlier task, then `look`, then `edit_for` for each task, and
     finally `report`.
     """
 
-    def __init__(self, call: Call, spellings: SpelledPaths) -> None:
+    def __init__(
+        self, call: Call, reply: ChosenInputs, rows: Sequence[Sequence[str]]
+    ) -> None:
         self._call = call
-        self._spellings = spellings
-        self._distinct = spellings.distinct()
-        self._spans: list[tuple[float, float]] = []  # of all runs
+        self._reply = reply
+        self._rows = rows
+        self._spellings = reply.spellings
+        self._distinct = reply.spellings.distinct()
+        self._has_ended: dict[int, bool] = {}  # by the time of an add
+        self._spans: list[tuple[float, float]] = []  # of the runs at home
         self._ends: list[float] = []  # the latest among the spans before each
-        self._last_start = 0.0  # of a successful run
+        self._last_start = 0.0  # of a successful run at home
+        self._has_run_elsewhere = False
+        self._file_stems: set[str] = set()  # of the files that single tasks name
+        self._value_stems: set[str] = set()
         # By the time of an add, and then by spelling.
         self._changes: dict[int, Mapping[str, Sequence[OutsideChange]]] = {}
         self._shared: dict[int, OutsideChange | None] = {}  # the latest that counts
-        self._changed: dict[str, None] = {}
         self._doubtful: dict[str, None] = {}
+        self._new_for_code: dict[str, None] = {}
         self._unchecked: list[str] = []
 
     def note(self, record: Record) -> None:
         """Take in an earlier task."""
         if not self._distinct:
             return
-        self._changes[_listed_us(record)] = {}
+        add = listed_us(record)
+        has_ended = record.state not in UNFINISHED
+        self._has_ended[add] = self._has_ended.get(add, True) and has_ended
         for run in record.runs.values():
-            is_living = run.phase in (Phase.GRANTED, Phase.STARTED)
-            start = run.detail.get("at", record.added if is_living else 0.0)
+            is_living = run.phase in LIVING
+            if not _is_at_home(record, run.detail):
+                self._has_run_elsewhere |= not (run.is_unstarted or run.evidence.reason)
+                continue
+            start = run.detail.get("at", 0.0)
             end = run.detail.get("end", float("inf") if is_living else start)
-            start = max(start - TICK_S, _listed_us(record) / 1e6)
+            start = max(start - TICK_S, add / 1e6)
             self._spans.append((start, end))
             if run.is_good:
                 self._last_start = max(self._last_start, start)
 
-    async def look(self, delivered: Sequence[str]) -> None:
-        """Ask the caller's machine. The `delivered` paths are the job's own results."""
-        if not self._changes:
+    async def look(self, delivered: Sequence[str], logs: Collection[str]) -> None:
+        """Ask the caller's machine about all but the job's results and logs."""
+        if not self._has_ended:
             return
         call = self._call
-        adds = list(self._changes)
+        adds = sorted(self._has_ended.items(), reverse=True)
         self._spans.sort()
         self._ends = [0.0, *accumulate((end for _, end in self._spans), max)]
         answers, self._unchecked = await remote_work.run_on(
-            call, call.ghost, changed_outside, [self._distinct, adds, delivered]
+            call,
+            call.ghost,
+            changed_outside,
+            [self._distinct, adds, [*delivered, *logs]],
         )
-        for add, answer in zip(adds, answers):
+        for (add, _), answer in zip(adds, answers):
             self._changes[add] = {
                 spelling: [
-                    OutsideChange(path, ChangeKind(fate), at)
-                    for path, fate, at in found
+                    OutsideChange(path, ChangeKind(fate), *when)
+                    for path, fate, *when in found
                 ]
                 for spelling, found in answer.items()
             }
             await call.checkpoint()
+        if any(answers):
+            own = (*self._spellings.by_row, *(part.named for part in self._reply.parts))
+            self._file_stems = {_stem(path) for paths in own for path in paths}
+            self._value_stems = {_stem(value) for row in self._rows for value in row}
 
-    def affects(self, record: Record, row: int) -> bool:
-        """Return whether a task that has succeeded would now read something else."""
-        add = _listed_us(record)
+    def edit_for(self, record: Record, row: int) -> str:
+        """Return a file for which a successful task would now read something else."""
+        add = listed_us(record)
         changes = self._changes.get(add)
         if not changes:
-            return False
+            return ""
+
+        def visible_from(change: OutsideChange) -> float:
+            return change.at if change.at and change.at > add / 1e6 else float("inf")
+
         if add not in self._shared:
-            self._shared[add] = max(
-                self._shared_edits(changes),
-                key=lambda change: (change.at < add / 1e6, change.at),
-                default=None,
-            )
-        detail = record.runs[record.telling_run() or ""].detail
-        start = detail.get("at", 0.0) - TICK_S
-        end = detail.get("end", 0.0)
+            shared = self._shared_edits(changes)
+            self._shared[add] = max(shared, key=visible_from, default=None)
         edits = [*filter(None, [self._shared[add]])]
+        for spelling, change in self._of_row(record, row):
+            is_output = change.fate is ChangeKind.NEW and _is_named(change, spelling)
+            may_be_own = _is_during_run(change, record) is not False
+            if not is_output and self._is_edit(change, spelling, may_be_own):
+                edits.append(change)
+        detail = _detail_of(record)
+        if way_of(detail) is Way.LOCAL:  # It has read what was there at its start.
+            start = detail.get("at", 0.0) - TICK_S
+            edits = [each for each in edits if visible_from(each) >= start]
+        return edits[0].path if edits else ""
+
+    def rewritten_value(self, record: Record, row: int) -> str:
+        """Return a value's file that a task seems to have rewritten, or ''.
+
+        After a failure, the user is likely to repair that file, so a doubt won't do.
+        """
+        top = self._reply.roots[-1]
+        for _, change in self._of_row(record, row):
+            if change.fate is ChangeKind.REWRITTEN and change.is_during_job:
+                paths = (
+                    os.path.normpath(os.path.join(top, v)) for v in self._rows[row]
+                )
+                is_own = _is_during_run(change, record)
+                is_likely = is_own or (is_own is None and record.state is State.DONE)
+                if is_likely and change.path in paths:
+                    return change.path
+        return ""
+
+    def _of_row(self, record: Record, row: int) -> Iterator[tuple[str, OutsideChange]]:
+        changes = self._changes.get(listed_us(record), {})
         for spelling in self._spellings.by_row[row] if self._spellings.by_row else ():
             for change in changes.get(spelling, ()):
-                is_output = change.fate is ChangeKind.NEW and _is_named(
-                    change, spelling
-                )
-                if not is_output and self._is_edit(change, start <= change.at <= end):
-                    edits.append(change)
-        if way_of(detail) is Way.LOCAL:  # It has read what was there at its start.
-            edits = [each for each in edits if not add / 1e6 < each.at < start]
-        self._changed.update((each.path, None) for each in edits)
-        return bool(edits)
+                yield spelling, change
 
     def _shared_edits(
         self, changes: Mapping[str, Sequence[OutsideChange]]
@@ -122,57 +162,81 @@ class OutsideChanges:
         for spelling in (*shared, *in_code):
             for change in changes.get(spelling, ()):
                 is_named = _is_named(change, spelling)
-                if change.fate is ChangeKind.NEW and not (
-                    is_named or spelling in shared
-                ):
-                    continue  # It is probably the input for a new value.
+                if change.fate in ADDED and not (is_named or spelling in shared):
+                    # It is probably the input or the output of one value.
+                    if _stem(change.path) not in self._value_stems:
+                        self._new_for_code[change.path] = None
+                    continue
                 # All tasks write to a common log, so the last one has done so too.
-                if self._is_edit(change, not is_named or change.at >= self._last_start):
+                is_last = change.at is None or change.at >= self._last_start
+                if self._is_edit(change, spelling, is_last or not is_named):
                     yield change
 
-    def _is_edit(self, change: OutsideChange, may_be_output: bool) -> bool:
+    def _is_edit(self, change: OutsideChange, spelling: str, may_be_own: bool) -> bool:
         """Return whether a change is the user's, and not the job's own."""
-        if change.at >= self._ends[bisect(self._spans, (change.at, 0.0))]:
+        if not change.is_during_job:
             return True
-        if change.fate is ChangeKind.REWRITTEN and may_be_output:
+        if change.at is not None and not self._has_run_elsewhere:
+            if change.at >= self._ends[bisect(self._spans, (change.at, 0.0))]:
+                return True
+        if change.fate is ChangeKind.REWRITTEN and not may_be_own:
+            return True
+        # As after `cp -t ../out {}` or `gzip ../in/{}`. No task writes to a pattern.
+        is_plain = _stem(change.path) in self._file_stems
+        is_plain &= f"{glob.escape(change.path)}/".startswith(spelling + "/")
+        if change.fate is ChangeKind.REWRITTEN or not is_plain:
             self._doubtful[change.path] = None
-        return change.fate is ChangeKind.REWRITTEN and not may_be_output
+        return False
 
-    def report(self, has_skipped: bool) -> None:
-        """Tell the user why values run again, and what could not be decided."""
+    def report(self) -> None:
+        """After values were skipped, tell the user what could not be decided."""
         err = self._call.err
         advice = "map again without --resume"
-        if self._changed:
+        if self._doubtful:
             err(
-                f"running values again, because {self._shown([*self._changed])} changed"
-            )
-        if has_skipped and self._doubtful:
-            err(
-                f"{self._shown([*self._doubtful])} changed while the earlier tasks "
+                f"{self.shown([*self._doubtful])} changed while the earlier tasks "
                 f"ran. If that was you and not they, {advice}"
             )
-        if has_skipped and self._unchecked:
+        if self._new_for_code:
+            names = self.shown([*self._new_for_code])
             err(
-                f"{self._shown(self._unchecked[:1])} has too many files to compare. "
+                f"new in a folder that the code names: {names}. "
+                f"If the skipped values need that, {advice}"
+            )
+        if self._unchecked:
+            err(
+                f"{self.shown(self._unchecked[:1])} has too many files to compare. "
                 f"If you have changed one, {advice}"
             )
 
-    def _shown(self, paths: Sequence[str]) -> str:
+    def shown(self, paths: Sequence[str]) -> str:
+        """Return some absolute paths as a message lists them."""
         pairs = ((path, os.path.relpath(path, self._call.cwd)) for path in paths)
         names = [full if near.startswith("../../../") else near for full, near in pairs]
         return listed(names, NAMES_SHOWN)
 
 
-async def outlast_tick(call: Call, record: Record) -> None:
-    """After a map: wait until an edit would get a later time than its last run."""
-    submitter = record.needs.submitter
-    if submitter and (submitter.above or submitter.home or submitter.paths):
-        await call.role.loop.sleep(TICK_S)
+def _detail_of(record: Record) -> Detail:
+    run = record.runs.get(record.telling_run() or "")
+    return run.detail if run else Detail()
 
 
-def _listed_us(record: Record) -> int:
-    submitter = record.needs.submitter
-    return (submitter and submitter.listed_us) or int(record.added * 1e6)
+def _is_at_home(record: Record, detail: Detail) -> bool:
+    """Return whether a run's times are by the clock of the caller's machine."""
+    caller = record.owner.partition("@")[2]
+    return way_of(detail) is Way.LOCAL or detail.get("node") == caller
+
+
+def _is_during_run(change: OutsideChange, record: Record) -> bool | None:
+    """Return whether a change was made while a task ran; None if no clock can tell."""
+    detail = _detail_of(record)
+    if change.at is None or not _is_at_home(record, detail):
+        return None
+    return detail.get("at", 0.0) - TICK_S <= change.at <= detail.get("end", 0.0)
+
+
+def _stem(path: str) -> str:
+    return os.path.basename(path).lstrip(".").partition(".")[0]
 
 
 def _is_named(change: OutsideChange, spelling: str) -> bool:

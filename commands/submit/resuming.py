@@ -2,18 +2,21 @@
 
 An earlier task stands in for a new one if it has the same command, value and inputs,
 and has succeeded or is still in the queue. The job's own results do not count as
-changed inputs, although by now they are here and the command may name them.
+changed inputs, although by now they are here and the command may name them, and nor
+does the map's own log. A value whose file is a result of this line is never run again
+(replaced_values.py).
 """
 
 from __future__ import annotations
 
+import glob
 import os
 from collections import defaultdict, deque
 from contextlib import contextmanager
-from typing import Iterator, Sequence
+from typing import Collection, Iterator, Mapping, Sequence
 
 from commands.adding import enqueue
-from commands.following import lookup
+from commands.following import lookup, uncollected
 from commands.following.task_list import TaskList
 from commands.inputs.choosing import existing_paths
 from commands.inputs.directory_listing import changed_since_fetched
@@ -23,6 +26,7 @@ from commands.port import remote_work
 from commands.port.call import Call
 from commands.submit.building import BuiltTasks
 from commands.submit.outside_changes import OutsideChanges
+from commands.submit.replaced_values import ReplacedValues
 from commands.submit.values import Values
 from leoronic.task_options import OUTCOME, TASK_OPTIONS
 from records.compat import NamedTuple
@@ -30,10 +34,20 @@ from records.digests import is_in_place, unsalted
 from records.needs import LargeData, Needs, StartTime, Workspace
 from records.record import UNFINISHED, Label, NewTask, Record, State
 from records.submitter import Submitter
+from records.ways import Way, way_of
 
 _attending: set[Call] = set()  # the maps whose callers are still there
 
 _OUTCOME_FIELDS = [o.field for o in TASK_OPTIONS if o.field and o.effect is OUTCOME]
+
+
+class EarlierTasks(NamedTuple):
+    """The tasks that a map may continue."""
+
+    tasks: TaskList
+    # Another shell's interrupted jobs that have ended. A nightly script must not get
+    # yesterday's output, so they count only if they have replaced their values' files.
+    ended_jobs: Collection[str] = ()
 
 
 class Continuation(NamedTuple):
@@ -45,21 +59,30 @@ class Continuation(NamedTuple):
     replaced: dict[int, int]  # finished tasks whose next try the new one is
     missing: Sequence[str] = ()  # results of reused tasks that are not here any more
     outdated: Sequence[Record] = ()  # unfinished, but with other inputs or options
+    # Files that are results of their values' tasks, with the indexes of those.
+    converted: Mapping[str, int] = {}
+    surplus: Collection[str] = ()  # converted values in groups that have to run
+    repeated: Sequence[str] = ()  # for each success that runs again: a file, or ''
+    stale: Collection[str] = ()  # uncollected jobs that have ended, and are run afresh
+    jobs: Collection[str] = ()  # the labels of the reused and the replaced tasks
 
 
 async def earlier_tasks(
     call: Call, name: str, is_prefix: bool, home: str, only_interrupted: bool
-) -> TaskList:
+) -> EarlierTasks:
     """Return the newest tries in the jobs of a name and directory, newest job first."""
     queue = call.core.queue
     earlier = lookup.listing(call)
     if only_interrupted and _has_local_copy(call):
-        return earlier
+        return EarlierTasks(earlier)
+    ended = set()
     names = {job for job in queue.jobs if job.startswith(name)} if is_prefix else {name}
     jobs = []
     for label in [label for label in queue.labels if Label(label).name in names]:
-        if only_interrupted and not _is_unattended(call, queue.labels.get(label, ())):
-            continue
+        if only_interrupted and not _is_unattended(call, label):
+            if not uncollected.is_uncollected(call, label):
+                continue
+            ended.add(label)
         tasks = lookup.listing(call)
         for record in lookup.newest_tries(call, queue.labels.get(label, ())):
             if record.home == home:
@@ -73,7 +96,7 @@ async def earlier_tasks(
     jobs.sort(key=lambda job: max(map(job.head, range(len(job)))), reverse=True)
     for job in jobs:
         earlier.add_from(job)
-    return earlier
+    return EarlierTasks(earlier, ended)
 
 
 @contextmanager
@@ -91,54 +114,127 @@ def _has_local_copy(call: Call) -> bool:
     return any((other.args, other.cwd, other.ghost) == line for other in _attending)
 
 
-def _is_unattended(call: Call, keys: Sequence[str]) -> bool:
+def _is_unattended(call: Call, label: str) -> bool:
+    keys = call.core.queue.labels.get(label, ())
     unwaited = call.unwaited
     return any(key in unwaited or lookup.is_open(call.core, key) for key in keys)
 
 
 async def continue_from(
     call: Call,
-    earlier: TaskList,
+    candidates: EarlierTasks,
     built: BuiltTasks,
     values: Values,
     reruns_missing: bool,
 ) -> Continuation:
     """Match tasks with earlier ones. `reruns_missing`: if their results are gone."""
-    earlier, outdated = await _without_other_cuts(call, earlier, values)
-    comparison = _Comparison(call, built, values)
+    earlier, outdated = await _without_other_cuts(call, candidates.tasks, values)
+    comparison = _Comparison(call, earlier, built, values)
     lines = _Lines()
-    for record in earlier:
+    for number, record in enumerate(earlier):
         lines.add(record)
-        await comparison.note(record)
+        await comparison.note(record, number)
         await call.checkpoint()
-    await comparison.note_fetched()
-    reused = {}
-    replaced = {}
-    results = {}
-    for row, task in enumerate(built.tasks):
+    await comparison.look()
+    matches = []
+    for task in built.tasks:
+        matches.append(lines.take(task, earlier))
         await call.checkpoint()
-        index = lines.take(task)
-        if index is None:
-            continue
-        record = earlier[index]
-        if _line_of(record) != _line_of(task):  # Only their hashes are equal.
-            continue
-        if await comparison.is_same(record, task, row):
-            reused[row] = index
-            paths = await comparison.delivered_paths(record)
+    stale = await comparison.without_conversions(candidates.ended_jobs, matches)
+    rows = _Rows(earlier, comparison, values)
+    for row, (task, index) in enumerate(zip(built.tasks, matches)):
+        is_stale = index is not None and stale and earlier[index].label in stale
+        await rows.decide(task, row, None if is_stale else index)
+        await call.checkpoint()
+    if rows.reused and not rows.surplus:
+        comparison.outside.report()
+    missing = await _missing(call, rows.results)
+    for row in missing.keys() - rows.protected if reruns_missing else ():
+        rows.replaced[row] = rows.reused.pop(row)
+        del missing[row]
+    return Continuation(
+        earlier=earlier,
+        reused=rows.reused,
+        replaced=rows.replaced,
+        missing=[path for each in missing.values() for path in each],
+        outdated=outdated + rows.outdated,
+        converted=rows.converted,
+        surplus=rows.surplus,
+        repeated=rows.repeated,
+        stale=stale,
+        jobs=rows.jobs,
+    )
+
+
+class _Rows:
+    """Decides which rows of a map run. Continuation explains most attributes."""
+
+    def __init__(
+        self, earlier: TaskList, comparison: _Comparison, values: Values
+    ) -> None:
+        self.reused: dict[int, int] = {}
+        self.replaced: dict[int, int] = {}
+        self.outdated: list[Record] = []
+        self.converted: dict[str, int] = {}
+        self.surplus: set[str] = set()
+        self.repeated: list[str] = []
+        self.jobs: set[str] = set()
+        self.protected: set[int] = set()  # the rows with converted files
+        self.results: dict[int, list[str]] = {}  # by row: what has been delivered
+        self._earlier = earlier
+        self._comparison = comparison
+        self._values = values
+
+    async def decide(self, task: NewTask, row: int, index: int | None) -> None:
+        """Take in a row, and the earlier task with the same line if there is one."""
+        record = None if index is None else self._earlier[index]
+        change: str | None = ""
+        if index is not None and record is not None:
+            change = await self._comparison.change_for(record, index, task, row)
+        if record is None or record.state not in UNFINISHED or change is not None:
+            converter = await self._converter(task, row, index, change is None)
+            if converter is not None:
+                self.protected.add(row)
+                if change is not None:
+                    index, record, change = converter, self._earlier[converter], None
+        if index is None or record is None:
+            return
+        if change is None:
+            self.reused[row] = index
+            paths = await self._comparison.delivered_paths(record)
             if paths:
-                results[row] = paths
+                self.results[row] = paths
         elif record.state in UNFINISHED:
-            outdated.append(record)
+            return self.outdated.append(record)
         else:
-            replaced[row] = index
-    comparison.outside.report(has_skipped=bool(reused))
-    missing = await _missing(call, results)
-    if reruns_missing:
-        replaced.update((row, reused.pop(row)) for row in missing)
-        missing = {}
-    paths = [path for each in missing.values() for path in each]
-    return Continuation(earlier, reused, replaced, paths, outdated)
+            self.replaced[row] = index
+            self.repeated += [change] if record.state is State.DONE else []
+        self.jobs.add(record.label)
+
+    async def _converter(
+        self, task: NewTask, row: int, index: int | None, is_same: bool
+    ) -> int | None:
+        """Return the earlier task whose result a row must not be run on."""
+        comparison = self._comparison
+        replaced = comparison.replaced
+        values = self._values.rows[row]
+        found = await replaced.current(task, values)
+        tasks = {each.path: each.task for each in found.values()}
+        if not tasks and index is not None:
+            path = comparison.rewritten_outside(self._earlier[index], row)
+            tasks = {path: index} if path else {}
+        if not tasks:
+            return None
+        failed = [i for i in tasks.values() if self._earlier[i].state is State.FAILED]
+        converter = next(iter(failed or tasks.values()))
+        if not (is_same or failed):
+            if self._values.is_grouped and replaced.has_replaced_all(converter):
+                if len(found) < len(set(values)) or converter != index:
+                    self.surplus.update(found)
+            elif await comparison.has_new_value(self._earlier[converter], row, tasks):
+                return None  # As in `convert {1} {2}`, the file is a mere output.
+        self.converted.update(tasks)
+        return converter
 
 
 async def _without_other_cuts(
@@ -200,13 +296,16 @@ class _Lines:
             self._others[line].append(self._count)
         self._count += 1
 
-    def take(self, task: NewTask) -> int | None:
+    def take(self, task: NewTask, earlier: TaskList) -> int | None:
         """Return the first number for a task's line that has not been taken yet."""
         line = hash(_line_of(task))
         if line in self._first:
-            return self._first.pop(line)
-        others = self._others.get(line)
-        return others.popleft() if others else None
+            index = self._first.pop(line)
+        elif self._others.get(line):
+            index = self._others[line].popleft()
+        else:
+            return None
+        return index if _line_of(earlier[index]) == _line_of(task) else None
 
 
 async def _missing(call: Call, results: dict[int, list[str]]) -> dict[int, list[str]]:
@@ -240,60 +339,126 @@ async def new_tasks(
 class _Comparison:
     """Compares the inputs of earlier tasks with those of a new map's tasks."""
 
-    def __init__(self, call: Call, built: BuiltTasks, values: Values) -> None:
+    def __init__(
+        self, call: Call, earlier: TaskList, built: BuiltTasks, values: Values
+    ) -> None:
+        self._earlier = earlier
+        self._reply = built.reply
+        self._rows = values.rows
         self._call = call
         self._versions = built.reply.versions
         self._history = History(call, call.ghost, built.reply)
         self._sources = set(values.sources)
         self._values = {os.path.normpath(v) for row in values.rows for v in row}
         self._produced: dict[str, list[str]] = defaultdict(list)  # versions, by path
-        self._outdated_jobs: set[str] = set()  # a file that they fetched has changed
+        self._fetched: dict[str, set[str]] = {}  # by job: files that have changed since
+        self._logs = set(built.reply.logs)  # of this map, and of the earlier ones
         self._jobs: set[str] = set()  # the labels of the earlier tasks
         self._roots = built.reply.roots
         self._indexes = built.reply.indexes
-        self.outside = OutsideChanges(call, built.reply.spellings)
+        self.outside = OutsideChanges(call, built.reply, values.rows)
+        self.replaced = ReplacedValues(call, earlier, values, self._history)
 
-    async def note(self, record: Record) -> None:
+    async def note(self, record: Record, index: int) -> None:
         """Take in an earlier task."""
         self._jobs.add(record.label)
+        recipe = recipe_of(record.needs)
+        self._logs.update(recipe.logs if recipe else ())
         self.outside.note(record)
+        await self.replaced.note(record, index)
         for path, version in (await self._history.results(record) or {}).items():
             self._produced[path].append(version)
 
-    async def note_fetched(self) -> None:
+    async def look(self) -> None:
+        """After the last `note`, ask the caller's machine what has changed."""
         call = self._call
         jobs = sorted(self._jobs)
         changed = await remote_work.run_on(
             call, call.ghost, changed_since_fetched, jobs
         )
         own = {f"{root}/{path}" for path in self._produced for root in self._roots}
-        self._outdated_jobs = {job for job in jobs if not own.issuperset(changed[job])}
-        await self.outside.look([p for p in self._produced if p.startswith("/")])
+        self._logs = self._unnamed_logs()
+        self._fetched = {job: set(changed[job]) - own - self._logs for job in jobs}
+        await self.outside.look([p for p in self._produced if p[0] == "/"], self._logs)
+        await self.replaced.look()
 
-    async def is_same(self, record: Record, task: NewTask, row: int) -> bool:
+    def _unnamed_logs(self) -> set[str]:
+        if not self._logs:
+            return set()
+        reply = self._reply
+        inside = (path for part in (reply.shared, *reply.parts) for path in part.named)
+        named = {f"{root}/{path}" for path in inside for root in self._roots}
+        spelled = set(reply.spellings.shared).union(*reply.spellings.by_row)
+        return {log for log in self._logs - named if glob.escape(log) not in spelled}
+
+    async def without_conversions(
+        self, jobs: Collection[str], matches: Sequence[int | None]
+    ) -> set[str]:
+        """Return those of some jobs that match rows, but replaced no value's file."""
+        has_converted: dict[str, bool] = {}
+        for row, index in enumerate(matches if jobs else ()):
+            record = None if index is None else self._earlier[index]
+            if record and record.label in jobs and not has_converted.get(record.label):
+                has_converted[record.label] = bool(
+                    await self.replaced.is_converter(record, self._rows[row])
+                    or self.rewritten_outside(record, row)
+                )
+            await self._call.checkpoint()
+        return {job for job, has in has_converted.items() if not has}
+
+    def rewritten_outside(self, record: Record, row: int) -> str:
+        """Return a value's file outside the directory that its task has rewritten."""
+        path = self.outside.rewritten_value(record, row)
+        # What a view has fetched, no task could change.
+        is_users = path in self._fetched[record.label] and not _ran_at_home(record)
+        is_over = record.state in (State.DONE, State.FAILED)
+        return path if is_over and not is_users else ""
+
+    async def has_new_value(
+        self, record: Record, row: int, besides: Collection[str]
+    ) -> bool:
+        """Return whether another of the files that a row's values name has changed."""
+        if len(self._rows[row]) == 1:
+            return False
+        paths = self.replaced.paths_of(self._rows[row]).difference(besides)
+        changes = await self._history.changes(record, self._indexes[row]) or ()
+        edit = self.outside.edit_for(record, row)
+        if not paths.isdisjoint(self.replaced.paths_of([edit])):
+            return True
+        return not all(
+            [await self._is_expected(p) for p in paths.intersection(changes)]
+        )
+
+    async def change_for(
+        self, record: Record, index: int, task: NewTask, row: int
+    ) -> str | None:
+        """Return None if a task stands in for a new one; else a changed file, or ''."""
         if record.state is State.DONE:
             is_equal = _meaning(record.needs) == _meaning(task.needs)
         else:
             is_equal = _without_inputs(record.needs) == _without_inputs(task.needs)
         if record.state in (State.FAILED, State.DELETED) or not is_equal:
-            return False
-        if record.state is State.DONE and self.outside.affects(record, row):
-            return False
-        if record.label in self._outdated_jobs:
-            return False
-        if record.needs.files == task.needs.files:
-            return True
+            return ""
+        edit = self.outside.edit_for(record, row) if record.state is State.DONE else ""
+        edit = edit or next(iter(self._fetched[record.label]), "")
+        if edit:
+            return self.outside.shown([edit])
+        undone = await self.replaced.undone(index, self._rows[row])
+        if undone or record.needs.files == task.needs.files:
+            return undone or None
         changes = await self._history.changes(record, self._indexes[row])
         for path in changes or ():
             if not await self._is_expected(path):
-                return False
-        return changes is not None
+                return path
+        return "" if changes is None else None
 
     async def _is_expected(self, path: str) -> bool:
         """Return whether an input differs only because of the map itself."""
         version = self._versions.get(path, ABSENT)
         produced = self._produced.get(path, [])
         if version in produced or version in self._sources:
+            return True
+        if any(f"{root}/{path}" in self._logs for root in self._roots):
             return True
         for each in produced if is_in_place(version) else ():
             if await self._history.is_current(path, each):
@@ -315,6 +480,11 @@ def _without_inputs(needs: Needs) -> Needs:
     needs = needs._replace(typed="", merges_output=False, start=start, data=LargeData())
     needs = needs._replace(halt=bool(needs.halt))
     return needs._replace(files=(), workspace=kept, submitter=_lasting(needs.submitter))
+
+
+def _ran_at_home(record: Record) -> bool:
+    run = record.runs.get(record.telling_run() or "")
+    return run is not None and way_of(run.detail) is Way.LOCAL
 
 
 def _lasting(submitter: Submitter | None) -> Submitter:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Callable, Sequence
 
-from commands.following import causes, lookup, printing, reasons
+from commands.following import causes, lookup, printing, reasons, uncollected
 from commands.following.collisions import Collisions
 from commands.following.gaps import Gaps
 from commands.following.lookup import is_awaited, title
@@ -136,6 +136,7 @@ async def _await_all(
             call.err(f"timed out: {unfinished} of {counted(total)} not finished")
             return TIMED_OUT
         failures, remaining = await _split_off_retried(call, failures, scope.by_id)
+    uncollected.collect_covered(call, scope.covered)
     acked = await call.sync()
     if acked.error:
         call.err(f"the tasks finished, but a restart may forget that: {acked.error}")
@@ -363,6 +364,7 @@ class Notes:
         if last:
             for label in self._jobs:  # Otherwise the same map would attach to it again.
                 call.forget(call.core.queue.labels.get(label, ()))
+            uncollected.set_collected(call, self._jobs, True)
             raise WrongOutput(last)
 
     def report(self, record: Record, printer: OutputPrinter) -> None:

@@ -9,6 +9,7 @@ DELIVERED = "home"  # the results are where they belong, and there is nothing to
 REMOVAL = "the task removed "  # begins the last note, which a call prints only once
 WROTE_OUTSIDE = "outside the directory, it wrote "  # begins the first note
 COLLISION = "{path} was written by another task; this result is in {other}"
+BACKED_UP = "{path} was replaced; the previous version is in {other}"
 SEPARATOR = "; "
 LISTED_MAX = 3  # names in one note
 PATH_CHARS = 120
@@ -66,6 +67,13 @@ def split_outside(notes: str) -> tuple[str, list[str], int]:
     more = re.search(" and ([0-9]+) more$", first)
     paths = first[: more.start() if more else None].split(", ")
     return others, paths, int(more[1]) if more else 0
+
+
+def backup_in(notes: str, path: str) -> str:
+    """Return the backup of a path that some notes name, or else a pattern for it."""
+    note = BACKED_UP.format(path=re.escape(abridged(path)), other=r"(.+?\.~[0-9]+~)")
+    found = re.search(f"(?:^|{SEPARATOR}){note}", notes)
+    return found[1] if found else path + ".~*~"
 
 
 def collisions_in(notes: str) -> list[tuple[str, str]]:

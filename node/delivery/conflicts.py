@@ -21,7 +21,7 @@ from enum import Enum
 from typing import Sequence
 
 from node.contents import confinement
-from node.contents.delivery_notes import COLLISION
+from node.contents.delivery_notes import BACKED_UP, COLLISION
 from node.contents.manifest import Entry, Kind, Reach
 from node.delivery.journal import Delivered, Provenance
 from node.workspace.cache_names import is_cache
@@ -68,7 +68,7 @@ class Action(Enum):
     REPLACE = "replace"
     REFRESH = "refresh"  # The contents are equal: set only the mode and time.
     SKIP = "skip"
-    BACK_UP = "{path} was replaced; the previous version is in {other}"
+    BACK_UP = BACKED_UP
     YIELD_TO_USER = "{path} changed while the task ran; the result is in {other}"
     YIELD_TO_TASK = COLLISION
     YIELD = "{path} cannot be replaced; the result is in {other}"

@@ -6,6 +6,7 @@ from records.ways import Way
 from tests.support.clusters.every_way import in_ways
 from tests.support.faults.small_disks import shrink_working_disk
 from tests.support.helpers import until
+from tests.support.tiers import extra
 
 pytestmark = pytest.mark.slow
 GROW = "{ head -c 40M /dev/zero; cat f; }"
@@ -26,6 +27,9 @@ def size_of(caller, name):
     return (caller.folder / name / "f").stat().st_size
 
 
+@pytest.mark.parametrize(
+    "way", [Way.LOCAL, Way.PLAIN, extra(Way.FULL), extra(Way.DIRECTORY)]
+)
 def test_a_task_that_fills_a_disk_runs_where_it_fits_or_else_fails(caller):
     shrink_working_disk(caller, "size=32m,nr_inodes=600")
     assert caller.check("leoronic_run 'echo fits >small'; cat small") == "fits\n"
@@ -47,7 +51,7 @@ def test_a_task_that_fills_a_disk_runs_where_it_fits_or_else_fails(caller):
     caller.expect_ways(caller.way, Way.LOCAL)
 
 
-@in_ways(Way.LOCAL, Way.FULL)
+@pytest.mark.parametrize("way", [Way.LOCAL, extra(Way.FULL)])
 def test_tasks_that_fit_only_one_at_a_time_all_succeed(caller):
     shrink_working_disk(caller)
     line = "head -c 20M /dev/zero >t; sleep 0.3; n=$(wc -c <t); rm t; echo $n >{}"

@@ -7,6 +7,8 @@ import pytest
 
 from records.ways import Way
 from tests.support.clusters.every_way import in_ways
+from tests.support.clusters.large_data import Gate
+from tests.support.tiers import extra
 
 pytestmark = pytest.mark.slow
 SETUP = """
@@ -100,3 +102,40 @@ def test_a_map_from_a_ghost_tells_results_from_changes(caller):
     resume = "leoronic_map --resume 'cp -t ../out ../raw/{}; ls ../raw' -- 1\n"
     script = SETUP + resume * 2 + "rm ../raw/2 ../out/1\n" + resume
     assert caller.check(script, from_ghost=True).split() == ["1", "2", "1"]
+
+
+@in_ways(Way.LOCAL, Way.FULL)
+@pytest.mark.parametrize(
+    "line, change",
+    [
+        ("cat ../raw/*", "echo c >../raw/3"),
+        ("ls ../raw", "mv ../p.ini ../raw/3"),
+        ("sh all.sh", "echo c >../raw/3"),
+        ("ls ../raw/*", "rm ../raw/2"),
+    ],
+)
+def test_a_change_during_the_job_is_named(caller, line, change):
+    gate = Gate(caller)
+    resume = f"leoronic_map --resume --name job %s '{line}; {gate.line}; : {{}}' -- a"
+    caller.check(f"{SETUP}echo 'cat ../raw/*' >all.sh\n{resume % '--no-wait'}")
+    gate.await_start()
+    caller.check(change)
+    gate.open()
+    code, _, err = caller.sh("leoronic_wait job; " + resume % "")
+    assert code == 0 and change.split()[-1].lstrip(">") in err, err
+
+
+@pytest.mark.parametrize("way", [Way.FULL, extra(Way.DIRECTORY), extra(Way.PLAIN)])
+@pytest.mark.parametrize("skew_s", [3600, -3600])
+def test_the_clock_of_a_worker_decides_nothing(caller, skew_s):
+    caller.worker.stop()
+    skewed = f"import time\ntime.time = lambda real=time.time: real() + {skew_s}\n"
+    with open(caller.worker.program / "node/loop.py", "a") as file:
+        file.write(skewed)
+    caller.worker.start()
+    line = "cat $S/in/*; echo x | tee -a $S/log >/dev/null; : {}"
+    resume = f'leoronic_map --resume "{line}" -- 1\n'
+    script = f"S={caller.shared}; umask 0; mkdir $S/in; touch $S/log; echo a >$S/in/1\n"
+    for change in "echo b >$S/in/2", "rm $S/in/1":
+        script += f"{resume * 2}{change}\n"
+    assert caller.check(script + resume).split() == ["a", "a", "b", "b"]

@@ -493,8 +493,8 @@ def test_resume_runs_only_failed_changed_and_new_values(any_user):
     assert (code, any_user.logged()) == (0, []), err
     assert [any_user.read(name) for name in "abd"] == ["ok!\n"] * 3
     any_user.write({"f.sh": script + " # edited"})
-    any_user.ok(line)
-    assert any_user.logged() == ["a", "b", "c", "d"]
+    code, _, err = any_user(line)
+    assert (code, any_user.logged()) == (0, []) and "already replaced a, b" in err
 
 
 def test_no_wait_prints_a_name_that_means_this_job_alone(user):
