@@ -25,3 +25,10 @@ def mount_sources() -> dict[str, str]:
         where = source if is_remote else f"{machine} {device}"
         sources[unescaped(point)] = f"{kind.rstrip('4')} {where} {root}"
     return sources
+
+
+def mounted_devices(process: str = "self") -> dict[str, str]:
+    """Return the device at each mount point that a process has."""
+    lines = os.fsdecode(read_kernel_file(f"/proc/{process}/mountinfo")).split("\n")
+    rows = (line.split(" ", 5) for line in lines[:-1])
+    return {unescaped(row[4]): row[2] for row in rows}

@@ -13,6 +13,7 @@ from typing import Hashable, Sequence
 
 from node.contents.manifest import Manifest
 from node.workspace.earlier_results import EarlierResults
+from node.workspace.held_disks import HeldDisks
 from node.workspace.layout import Layout
 from node.workspace.loading import load_manifest
 from node.workspace.lower_layers import LowerLayer, SharedLayer, SharedLayers
@@ -38,6 +39,7 @@ class ReusableWorkspace:
         self.workspace = WorkspaceDirectory(self.folder + inner, files.contents)
         self.thread = files.loop.thread()
         self.layout: Layout | None = None  # of the latest run
+        self.disks = HeldDisks()  # during a run
         self.is_noted = False  # so that it is removed after a crash
         # In a view, the layers beneath the workspace.
         self.own = LowerLayer(WorkspaceDirectory(self.folder + "/own", files.contents))
@@ -79,6 +81,7 @@ class ReusableWorkspace:
     def retire(self) -> None:
         """Remove it, once its thread has finished what it is doing."""
         self._owner.forget(self)
+        self.thread.do(self.disks.release)
         self.thread.do(self.workspace.release)
         self.thread.do(self.workspace.dummies.close)
         self.thread.do(self.remove)

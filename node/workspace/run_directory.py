@@ -237,6 +237,7 @@ class RunDirectory:
             if self._may_be_reused and self._changes is not None:
                 is_reusable = workspace.tidy(self._changes)
         finally:
+            self.slot.disks.release()
             workspace.release()
             # A large one is removed by `retire`, so that the task's end need not wait.
             if not is_reusable and not self.slot.is_slow_to_remove:

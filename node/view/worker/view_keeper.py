@@ -22,6 +22,7 @@ from node.view.entries import CHUNK_BYTES, FOREIGN
 from node.view.packs.usages import Usage, usage_of
 from node.view.worker.caller_link import NO_ANSWER, CallerLink, JobClaim
 from node.view.worker.known_jobs import KnownJob
+from node.view.worker.unmounts import UnmountWatch
 from node.view.worker.view_parts import UntracedRun, ViewParts
 from node.view.worker.view_process import ENDED, ViewProcess
 from records.checks import sequence, string
@@ -117,6 +118,22 @@ class CallersView:
         self._denials = 0
         self._on_end = on_end
         self.process = parts.servers.start(ids, self._on_message)
+        self._loop = parts.loop
+        self._unmounts = UnmountWatch(parts.loop, self.process.pid, self._on_disk_kept)
+        self._keeps_disk = False
+
+    def end_if_idle(self) -> None:
+        """Unless the server has work, let it end after a while."""
+        if not (self.runs or any(maker.is_busy for maker in self.makers.values())):
+            idle_s = 0.0 if self._keeps_disk else self.idle_s
+            self._loop.timers[self.process.close] = self._loop.clock() + idle_s
+
+    def _on_disk_kept(self) -> None:
+        """Write out what the unmount has not, and release the disk soon."""
+        self._keeps_disk = True
+        if self.runs:
+            self._loop.in_thread(os.sync)
+        self.end_if_idle()
 
     def attach(self, run: BatchInView, job: KnownJob) -> None:
         """Add a run, and forget the jobs that the server has long dropped."""
@@ -151,6 +168,7 @@ class CallersView:
 
     def _on_message(self, event: ServerEvent | None) -> None:
         if event is None:
+            self._unmounts.close()
             self._on_end()
             for run in list(self.runs):
                 run.recorder.note(ENDED, Lack.SERVER)
@@ -343,12 +361,8 @@ class ViewKeeper:
             del view.runs[run]
             if sent_begin is not None:
                 view.release(sent_begin)
-            self._end_if_idle(view)
+            view.end_if_idle()
             self.service.on_run_over()
-
-    def _end_if_idle(self, view: CallersView) -> None:
-        if not (view.runs or any(maker.is_busy for maker in view.makers.values())):
-            self._loop.timers[view.process.close] = self._loop.clock() + view.idle_s
 
     # --- packs and traces -------------------------------------------------------------
 
@@ -417,4 +431,4 @@ class ViewKeeper:
         try:
             await maker.work(record)
         finally:
-            self._end_if_idle(view)
+            view.end_if_idle()

@@ -5,12 +5,15 @@ from types import SimpleNamespace
 import pytest
 
 from node.futures import LoopFuture
+from node.loop import Loop
 from node.software.missing_programs import SoftwareCheck
 from node.view.worker.view_keeper import CallersView
 from records.ended import Lack
 
 
 class RecordingServer:
+    pid = 0
+
     def __init__(self):
         self.heard = []
 
@@ -28,7 +31,8 @@ class RecordingServer:
 
 @pytest.fixture
 def view():
-    return CallersView(SimpleNamespace(servers=RecordingServer()), (0, 0), bool)
+    parts = SimpleNamespace(servers=RecordingServer(), loop=Loop(lambda: None, print))
+    return CallersView(parts, (0, 0), bool)
 
 
 def begin(view, job):
