@@ -7,12 +7,12 @@ status. One file may have had both kinds, so unequal versions prove nothing.
 from __future__ import annotations
 
 import os
+import stat
 from contextlib import suppress
 
 from commands.port.remote_work import Json, WorkSite
 from leoronic.inputs.file_status import stamp_of
-from node.contents.content_store import digest_of_all
-from node.contents.filesystem import unchanging_pieces
+from node.contents.content_store import digest_of_all, pieces_of
 from node.errors import FileChanged
 from node.workspace.inputs_in_place import reference_in_place
 from records.digests import is_in_place, unsalted
@@ -39,9 +39,10 @@ def _has_hash(site: WorkSite, path: str, status: os.stat_result, digest: str) ->
     """Read the file only if it is not known as a delivered result."""
     originals = site.contents.originals
     for each in originals.at(path, status):
-        if not is_in_place(each.digest) and originals.checks.is_current(each):
-            return each.digest == digest
-    return digest == digest_of_all(unchanging_pieces(path))
+        with suppress(BlockingIOError):  # An equal hash needs no status at rest.
+            if not is_in_place(each.digest) and originals.checks.is_current(each):
+                return each.digest == digest
+    return stat.S_ISREG(status.st_mode) and digest == digest_of_all(pieces_of(path))
 
 
 def first_changed(site: WorkSite, files: Json) -> Json:

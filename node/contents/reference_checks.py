@@ -80,10 +80,13 @@ class ReferenceChecks:
 
     def is_current(self, reference: Reference) -> bool:
         """Return whether the tasks that have read a file need not run again."""
-        status = os.stat(reference.path)
-        if not may_skip(reference.latest, status) and self.readable(reference):
-            reference = self._table.reloaded(reference)
-        return may_skip(reference.latest, status) and not reference.is_mixed
+        if may_skip(reference.latest, os.stat(reference.path)):
+            return not reference.is_mixed
+        status = self.readable(reference)
+        reference = self._table.reloaded(reference)
+        if status is None or reference.is_mixed:
+            return False
+        return compare(reference.latest, status) is not Likeness.CHANGED  # by growing
 
     def is_intact(self, reference: Reference, path: str) -> bool:
         """Return whether the file at a path is known to be what its readers saw."""

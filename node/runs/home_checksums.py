@@ -37,7 +37,7 @@ class HomeChecksums:
         self._is_stopped = False
 
     def add(self, reference: Reference) -> None:
-        """Take note of a file, before any run reads it."""
+        """Take note of a file, with a status that holds for all that runs have read."""
         gaps = SeenBytes(reference.seen or "").gaps(0, reference.added.size)
         self._references[reference.digest] = reference
         self._gaps[reference.digest] = gaps[::-1]

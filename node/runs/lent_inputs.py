@@ -21,8 +21,10 @@ from node.contents.content_store import ContentStore
 from node.contents.filesystem import status_of
 from node.contents.manifest import Entry
 from node.contents.references import Reference
+from node.contents.unsent_versions import has_unsent_version
 from node.errors import FileChanged
 from node.futures import NEVER
+from node.kernel.file_calls import ask_served_version
 from node.running.interfaces import FinishedRun
 from node.runs.home_checksums import HomeChecksums
 from node.runs.lacks import void_by_touch
@@ -35,6 +37,8 @@ from records.record import Record
 
 # If the files that tasks share are larger together, they probably read only parts.
 SHARED_BYTES_MAX = 256 << 20
+REPLACED_BYTES_MAX = 64 << 20  # of a replaced file that is read to its end in any case
+FINISHED_MIN = 4  # files, of which a further piece is read however short the run was
 
 
 class LentInputs:
@@ -63,6 +67,7 @@ class LentInputs:
         self._changed: set[str] = set()  # paths that had changed before the start
         self._direct: dict[Entry, str] = {}  # the user's files in a layer: real paths
         self._references: dict[str, Reference] = {}  # by path, as at the start
+        self._shown = ""  # see `begin`
         self._sampled: set[str] = set()  # the paths of those that get no checksum
         self._checksums = HomeChecksums(contents.originals.checks)
 
@@ -72,6 +77,7 @@ class LentInputs:
         `shown` is where the server shows the directory. Raises OSError if an input is
         missing there, so that the run has to start again with copies.
         """
+        self._shown = shown
         originals = self._contents.originals
         for path, entry in self._in_place.items():
             try:
@@ -155,23 +161,47 @@ class LentInputs:
                 return void_by_touch(entry.path, record)
         return None
 
-    def note_reads(self, run: FinishedRun, written: Collection[str]) -> None:
-        """Complete the checksums for a run that has replaced or removed some paths."""
+    def note_reads(self, run: FinishedRun, written: Collection[str]) -> Void | None:
+        """Complete the checksums for a run that has replaced or removed some paths.
+
+        Returns why it is void, if a new status has come first.
+        """
         used = dict(self._named_by(run.record))
         used.update((p, self._in_place[p]) for p in written if p in self._in_place)
         until = time.monotonic() + run.took_s  # A longer reading is not worth it.
-        for number, path in enumerate(p for p in used if p in self._references):
-            entry = used[path]
-            reference = self._references[path]
-            is_needed = path in written and entry in self._direct
-            if path not in self._sampled:
-                if is_needed and _will_be_unsure(reference):
+        found = (entry for path, entry in used.items() if path in self._references)
+        unfinished = (e for e in found if not self._checksums.is_whole(e.digest))
+        for number, entry in enumerate(unfinished):
+            if entry.path in written and entry in self._direct:
+                is_small = (
+                    entry.size <= REPLACED_BYTES_MAX and entry.path not in self._sampled
+                )
+                if is_small or _will_be_unsure(self._references[entry.path]):
                     self._checksums.finish(entry.digest, NEVER)
-                elif not number or time.monotonic() < until:
+            is_due = number < FINISHED_MIN or time.monotonic() < until
+            if is_due and entry.path not in self._sampled:
+                self._checksums.finish(entry.digest, until)
+                if self._renews(entry):
                     self._checksums.finish(entry.digest, until)
             if not self._checksums.is_whole(entry.digest):
+                if entry in self._direct and self._is_doubtful(entry):
+                    return void_by_touch(entry.path, run.record)
+                checks = self._contents.originals.checks
                 with suppress(OSError):  # No note at all is safe too.
-                    self._contents.originals.checks.note_unchecked_read(reference)
+                    checks.note_unchecked_read(self._references[entry.path])
+        return None
+
+    def _renews(self, entry: Entry) -> bool:
+        """Go on after a new status has ended a checksum, if the reads still match."""
+        if self.is_known_by_server(entry) and self._is_doubtful(entry):
+            with suppress(OSError):
+                reference, status = self._contents.originals.locate(entry.digest)
+                version = ask_served_version(f"{self._shown}/{entry.path}")
+                if has_unsent_version(version, reference.path, status):
+                    self._references[entry.path] = reference
+                    self._checksums.add(reference)
+                    return True
+        return False
 
     def _is_doubtful(self, entry: Entry) -> bool:
         """Return whether a file may have had other contents since the start."""

@@ -369,7 +369,7 @@ class ViewWay:
                 void = void or self._read_layers(run, workspace)
             if void is None and self._lent is not None and run.is_wanted:
                 written = workspace.beneath if has_written else ()
-                self._lent.note_reads(run, written)
+                void = self._lent.note_reads(run, written)
             if void:
                 return CollectedRun(void=void)
             directory.notes += self._left_on_node.notes(

@@ -217,3 +217,17 @@ def test_no_job_mixes_the_pieces_of_two_versions(caller, change):
     gate.open()
     code, _, err = caller.sh("leoronic_wait job")
     assert code == 1 and "a has changed" in err and "and 1 more failed" in err, err
+
+
+@pytest.mark.extra
+@pytest.mark.parametrize("kind", ["local", "exFAT", "sshfs"])
+def test_a_library_is_converted_once_between_several_chmods(caller, on_disk, kind):
+    disk, model = on_disk(kind)
+    files = {}
+    for size, count in (3000, 20), (1_500_000, 8), (6_000_000, 4):
+        files.update(library(disk, [f"{size}-{n}" for n in range(count)], size))
+    call = "leoronic_map --no-copy --resume 'cat {} a >{}.n; mv {}.n {}' -- *-*"
+    chmods = "for n in 1 2 3; do sleep 0.4; chmod -fR u+rw . || :; done"
+    caller.check(f"({chmods}) & {call}; wait; {call}", disk)
+    converted = {name: sums(data + model) for name, data in files.items()}
+    assert files_in(disk) == {"a": sums(model), **converted}

@@ -26,7 +26,7 @@ from node.view.caller.file_source import FileSource, Requester, SourceSite
 from node.view.caller.job_queries import JobQueries
 from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import read_index
-from node.view.entries import Denied, parse_absolute, parse_row
+from node.view.entries import Denied, FileRow, parse_absolute, parse_row
 from node.view.places import descent
 from node.view.view_frames import join_message, with_length
 from records.checks import DIGEST, flag, mapping, sequence, string
@@ -132,7 +132,22 @@ def _compare(
     if seen.size > entries.COMPARED_BYTES_MAX:
         raise ValueError("those are too many bytes")
     requester = _for_input(source, requester, request)
-    return join_message({"is_equal": source.has_bytes(requester, *version, seen)})
+    try:
+        return join_message({"is_equal": source.has_bytes(requester, *version, seen)})
+    except Denied as denial:
+        return _later_version(source, requester, *version, denial)
+
+
+def _later_version(
+    source: FileSource, requester: Requester, path: str, row: FileRow, denial: Denied
+) -> bytes:
+    """Answer with a version that may stand for a denied one, or raise the denial."""
+    now = (
+        source.successor(requester, path, row) if denial.why == entries.CHANGED else row
+    )
+    if now == row:
+        raise denial
+    return join_message({"denied": denial.why, "path": path, "now": now})
 
 
 def _read(
@@ -172,14 +187,7 @@ def _read(
     try:
         chunks = source.read(requester, path, row, wanted, claim)
     except Denied as denial:
-        now = (
-            source.successor(requester, path, row)
-            if denial.why == entries.CHANGED
-            else row
-        )
-        if now == row:
-            raise
-        return join_message({"denied": denial.why, "path": path, "now": now})
+        return _later_version(source, requester, path, row, denial)
     sizes = [(number, len(data)) for number, data in chunks.items()]
     stays = requester.is_at_home and bool(chunks)
     stays = stays and (

@@ -64,6 +64,7 @@ NAMES_MAX = 400  # in a folder whose subfolders probably belong together
 PACKAGE_DEPTH = 4  # Folders above this, as in /usr/share, are large and unrelated.
 EXAMINED_STEP, EXAMINED_MAX = 16, 4096  # names; 200,000 take 160 requests
 PINNED_BYTES_MAX = 8 << 20  # in memory; it also bounds what `du /var` fetches
+COMPARISONS_MAX = 5  # of a file whose status keeps changing
 REPORTED_MAX = 1000  # files in one request
 REPORTED_SPANS_MAX = 64  # of one file; each run that adds one reports them all
 
@@ -720,6 +721,7 @@ class Mirror:
         new: FileRow,
         retry: Callable[[], None],
         refuse: Callable[[str], None],
+        tries: int = COMPARISONS_MAX,
     ) -> None:
         """Go on with a later version, if it agrees with all that the kernel knows."""
         served = self._served.get(path)
@@ -735,6 +737,9 @@ class Mirror:
                 retry()
             elif head.get("is_equal"):
                 accept()
+            elif "now" in head:  # Its status has changed once more.
+                now = entries.parse_row(head["now"])
+                self._adopt(path, old, now, retry, refuse, tries - 1)
             else:
                 refuse(entries.CHANGED)
 
@@ -745,7 +750,8 @@ class Mirror:
         elif path not in self.read_files:
             accept()
         elif (
-            served
+            tries
+            and served
             and served.is_comparable(old.size)
             and served.size <= entries.COMPARED_BYTES_MAX
         ):
