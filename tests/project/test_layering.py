@@ -301,6 +301,19 @@ def test_few_modules_know_pools_and_borrowed_or_diskless_nodes():
         assert found == set(allowed.split()), pattern
 
 
+def test_one_module_compares_the_change_times_of_files():
+    found = {name for name in SOURCES if "st_ctime" in words_in_code(SOURCES[name])}
+    assert found == {
+        "python.leoronic.inputs.file_status",
+        # These cannot import it: they run in a task's parent, or lie beneath it.
+        *("node.kernel.rename_filter", "node.view.seal.path_rules"),
+        "python.leoronic.modules",
+        # These ask when something has happened to a file, not whether it has changed.
+        *("commands.inputs.outside_versions", "node.view.packs.guessing"),
+        *("node.view.caller.indexing", "node.view.caller.kept_versions"),
+    }
+
+
 def test_a_node_imports_only_the_shared_modules_of_the_pool():
     users = [name for name in SOURCES if not name.startswith("python.")]
     used = {x for name in [*users, *SHARED] for x in imported(name)}
