@@ -9,8 +9,8 @@ from __future__ import annotations
 import json
 import zlib
 
-# What each uses up of a limit. A row of a listing, with 9 values, takes about 128.
-CONTAINER_BYTES, VALUE_BYTES = 128, 14
+# What each uses up of a limit. A row of a listing, with 10 values, takes about 128.
+CONTAINER_BYTES, VALUE_BYTES = 128, 13
 
 
 class OverLimit(ValueError):

@@ -204,7 +204,10 @@ def test_inputs_of_unfinished_tasks_stay_even_if_an_equal_content_is_released(
 
     store.follow(
         SimpleNamespace(
-            queue=queue, local_contents=local_contents, needed_contents=needed
+            queue=queue,
+            local_contents=local_contents,
+            needed_contents=needed,
+            may_be_input=lambda digest: digest in needed(),
         )
     )
     digests = [put(store, text) for text in (LARGE, b"old", b"new")]
