@@ -124,7 +124,8 @@ class StorageGuard:
     def _examine(self, log: RoomLog, trial_bytes: int) -> None:
         self._sample((log,))
         try:
-            with open(self._trial, "wb") as file:
+            discard(self._trial)  # It may be a link, which must not be followed.
+            with open(self._trial, "xb") as file:
                 file.write(bytes(min(trial_bytes, log.bytes.last // FULL_SHARE)))
         except OSError as error:
             if error.errno in (errno.ENOSPC, errno.EDQUOT):

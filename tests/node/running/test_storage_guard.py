@@ -2,6 +2,7 @@
 
 import errno
 import os
+from types import SimpleNamespace
 
 import pytest
 
@@ -45,3 +46,11 @@ def test_a_trial_write_finds_a_quota(tmp_path, monkeypatch, number):
     loop.run()
     assert log.was_full(False) == (number == errno.EDQUOT)
     assert (log.bytes_too_few(False) == 0) == (number == errno.EDQUOT)
+
+
+def test_the_trial_write_does_not_follow_a_link(tmp_path):
+    (tmp_path / "mine").write_text("mine")
+    guard = StorageGuard(SimpleNamespace(thread=object), str(tmp_path))
+    os.symlink("mine", guard._trial)
+    guard._examine(RoomLog(), 100)
+    assert {p.name: p.read_text() for p in tmp_path.iterdir()} == {"mine": "mine"}
