@@ -59,7 +59,7 @@ from node.relay import Relay
 from node.running import own_scope
 from node.software import system
 from node.state.state_directory import mark_used
-from node.terminal import SPELLING, say, show
+from node.terminal import SPELLING, proclaim, say, show
 from node.transfer.cleaning import Sweeper
 from node.version import VERSION
 from records.units import format_size
@@ -195,7 +195,7 @@ class Comrade(Machine[Core]):
         while not self.loop.is_over and clock() < start + self._joining_s():
             self.loop.turn(start + self._joining_s())
         if not self.loop.is_over:
-            self._start.finish(lambda: show(self._ready_line() + "\n"))
+            self._start.finish(lambda: proclaim(self._ready_line()))
             if os.isatty(2) and not (self._other_nodes() or self._addresses.to_dial()):
                 say("to add other machines: leoronic_join USER@HOST")
             on_ready(self._ready_line())
@@ -221,10 +221,10 @@ class Comrade(Machine[Core]):
         offer = self.core.executor.offer
         others = self._other_nodes()
         if self._start.is_waiting:
-            return f"leoronic: {me.name} is waiting for its address, {me.address}"
+            return f"{me.name} is waiting for its address, {me.address}"
         cores = counted(offer["cores"], "core")
         memory = offer["memory"]
-        text = f"leoronic: {me.name} is ready at {me.address}:{self.config.port}, "
+        text = f"{me.name} is ready at {me.address}:{self.config.port}, "
         text += f"{cores}, {format_size(memory)} of memory; "
         met = "joined " + ", ".join(others.values())
         alone = "alone so far" if os.isatty(1) else "no other comrade was found yet"
@@ -452,7 +452,8 @@ def detach(config: node_settings.Settings) -> int:
     log = os.path.join(config.home, "log")
 
     def on_ready(line: str) -> None:
-        show("%s\nleoronic: pid %d, log %s\n" % (line, os.getpid(), log))
+        proclaim(line)
+        proclaim(f"pid {os.getpid()}, log {log}")
         fd = open_log(log)
         os.dup2(fd, 1)
         os.dup2(fd, 2)
@@ -483,5 +484,5 @@ def main(args: Sequence[str]) -> int:
         return show(text)
     if option == "--background":
         return detach(config)
-    Comrade(config).run(lambda line: show(line + "\n"))
+    Comrade(config).run(proclaim)
     return 0

@@ -44,7 +44,7 @@ from node.links.keyring import Keyring
 from node.links.peers import Peers
 from node.loop import clock
 from node.store import InUse
-from node.terminal import SPELLING, show
+from node.terminal import SPELLING, proclaim, show
 from node.transfer.cleaning import serve_sweeps
 from node.transfer.downloads import Download
 from node.transfer.serving import RELAY
@@ -175,7 +175,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
             if self._announced:
                 self.tell("now a ghost of " + place)
             else:
-                show("leoronic: ghost %s is ready, of %s; %s, %s of memory\n" % what)
+                proclaim("ghost %s is ready, of %s; %s, %s of memory" % what)
             self._announced = place
         return due
 

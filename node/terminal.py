@@ -32,11 +32,19 @@ def say(text: str) -> None:
     with contextlib.suppress(OSError):
         _, writable, _ = select.select((), (2,), (), 0)
         if writable:
-            width = os.get_terminal_size(2).columns if os.isatty(2) else 0
-            text = advice.in_message(
-                MESSAGE_MARK + harmless(text), printable(SPELLING), width
-            )
-            print(text, file=sys.stderr, flush=True)
+            print(_as_message(text, 2), file=sys.stderr, flush=True)
+
+
+def proclaim(text: str) -> None:
+    """Print a message on stdout, where scripts wait for a node's start."""
+    show(_as_message(text, 1) + "\n")
+
+
+def _as_message(text: str, descriptor: int) -> str:
+    width = 0
+    with contextlib.suppress(OSError):  # It is no terminal.
+        width = os.get_terminal_size(descriptor).columns
+    return advice.in_message(MESSAGE_MARK + harmless(text), printable(SPELLING), width)
 
 
 def show(text: str) -> int:
