@@ -39,6 +39,7 @@ class Summary:
         self, call: Call, labels: Iterable[str] = (), is_map: bool = False
     ) -> None:
         self._call = call
+        self.is_map = is_map
         shown = labels if call.caller.is_terminal(2) else ()
         self.jobs = {label: JobShares(call, label) for label in shown}
         self._map = next(iter(self.jobs.values()), None) if is_map else None
@@ -155,16 +156,27 @@ def _wordings(
 ) -> Iterator[str]:
     """Yield the rest of the line, with less and less detail."""
     *named, nameless = _shares(shares)
-    groups = sorted(idle.items(), key=lambda group: -len(group[1]))
-    sizes = sorted({1, *map(len, idle.values())}, reverse=True)
-    for work, most, is_brief in product([*named, nameless], sizes, (False, True)):
-        yield work + "".join(_clause(*group, most, is_brief) for group in groups)
-    for shown in range(len(groups), -1, -1):
-        clauses = "".join(_clause(*group, 0, True) for group in groups[:shown])
-        rest = sum(len(names) for _, names in groups[shown:])
+    full = _grouped((reason.full, names) for reason, names in idle.items())
+    brief = _grouped((reason.brief, names) for reason, names in idle.items())
+    sizes = sorted({1, *(len(names) for _, names in full + brief)}, reverse=True)
+    for work, most, groups in product([*named, nameless], sizes, (full, brief)):
+        yield work + "".join(_clause(*group, most) for group in groups)
+    for shown in range(len(brief), -1, -1):
+        clauses = "".join(_clause(*group, 0) for group in brief[:shown])
+        rest = sum(len(names) for _, names in brief[shown:])
         if rest:
-            clauses += f"; {rest} more idle" if shown else f"; {rest} idle"
+            clauses += (
+                f"; {rest} more idle" if shown else f"; {counted(rest, 'machine')} idle"
+            )
         yield from (work + clauses for work in (*named, nameless))
+
+
+def _grouped(pairs: Iterable[tuple[str, list[str]]]) -> list[tuple[str, list[str]]]:
+    """Join the machines whose reasons read the same. The largest group is first."""
+    groups: dict[str, list[str]] = {}
+    for text, names in pairs:
+        groups[text] = sorted([*groups.get(text, ()), *names])
+    return sorted(groups.items(), key=lambda group: -len(group[1]))
 
 
 def _shares(shares: Mapping[str, int]) -> Iterator[str]:
@@ -177,13 +189,7 @@ def _shares(shares: Mapping[str, int]) -> Iterator[str]:
     yield " on " + counted(len(ranked), "machine")
 
 
-def _clause(
-    idle_reason: IdleReason, names: list[str], names_max: int, is_brief: bool
-) -> str:
-    verb, blank, rest = (idle_reason.brief if is_brief else idle_reason.full).partition(
-        " "
-    )
-    who = ", ".join(names)
-    if len(names) > names_max:
-        who = str(len(names)) if is_brief else counted(len(names), "machine")
+def _clause(reason: str, names: list[str], names_max: int) -> str:
+    verb, blank, rest = reason.partition(" ")
+    who = counted(len(names), "machine") if names[names_max:] else ", ".join(names)
     return f"; {who} {PLURALS.get(verb, verb) if names[1:] else verb}{blank}{rest}"

@@ -156,3 +156,11 @@ def test_thirty_machines_are_accounted_for_in_one_line(stem, working, kinds):
     counted = re.findall(r"(?:[;,]| on) (\d+) ", line)
     assert width_of(line) <= 70
     assert line.count(stem) + sum(map(int, counted)) == 30
+
+
+def test_reasons_that_read_the_same_are_said_once():
+    idle = {idleness._unable(why * 40): [f"old-{why}"] for why in "ab"}
+    line = fitted("9 done in 2s", {"pc": 9}, idle, 70)
+    assert line == "9 done in 2s: pc 9; old-a, old-b could not run it"
+    line = fitted("9 done in 2s", {"pc": 9}, idle, 48)
+    assert line == "9 done in 2s: pc 9; 2 machines could not run it"
