@@ -128,6 +128,7 @@ class Core(Node):
         if self.scheduler.countdowns is not None:
             self.scheduler.countdowns.resume(self._stored_counts, self.me.node_id, wall)
         self.scheduler.speeds.resume(self._stored_speeds, now)
+        self.queue.records.sort_by_end()
         for writer in former:
             self.scheduler.lose(writer)
         self._await(set(known) or self.queue.writers.keys() - set(former), START_S)

@@ -38,7 +38,7 @@ from records.needs import (
     shared,
     text_of_needs,
 )
-from records.record import Content, Detail, Home, Label, Phase, Record, Run
+from records.record import Content, Detail, Home, Label, OutputFile, Phase, Record, Run
 
 RUNS_MAX = 1000  # of one task; far more than retries and losses can produce
 GIVEN_UP_BYTES_MAX = 300
@@ -76,6 +76,12 @@ def parse_home(value: object) -> Home:
 def _content(value: object) -> Content:
     size, digest = sequence(value)
     return Content(NUMBER(size), parse_optional_digest(digest))
+
+
+def _output_file(value: object) -> OutputFile:
+    serial, node, path, start, is_filtered, first, last, tasks, seen = sequence(value)
+    where = text_to(1000)(node), parse_path(path), NUMBER(start), flag(is_filtered)
+    return OutputFile(NUMBER(serial), *where, *map(NUMBER, (first, last, tasks, seen)))
 
 
 def _runs(value: object) -> dict[str, Run]:
@@ -169,6 +175,8 @@ FIELDS: dict[str, tuple[str, Parser[object]]] = {  # JSON name -> attribute of R
     "lost": ("lost_attempt", NUMBER),
     "won": ("winner", _run_key),
     "waits": ("waits", NUMBER),
+    "map": ("template", text_to(COMMAND_BYTES_MAX)),
+    "to": ("output", _output_file),
     "val": ("value", text_to(COMMAND_BYTES_MAX)),
     "runs": ("runs", _runs),
 }

@@ -7,6 +7,7 @@ may be merged in any order, any number of times:
     deleted, given_up, upheld, released       the greater value
     cancelled, brought, undelivered           the greater value
     lost_attempt, winner, waits               the greater value
+    template, output                          the greater value
     runs                                      joined key by key
 
 Of two copies of a run, a final one wins (RETURNED < ENDED < UNDONE). Otherwise the
@@ -48,6 +49,8 @@ def absorb(one: Record, other: Record) -> Record:
     older.lost_attempt = max(older.lost_attempt, newer.lost_attempt)
     older.winner = max(older.winner, newer.winner)
     older.waits = max(older.waits, newer.waits)
+    older.template = max(older.template, newer.template)
+    older.output = max(older.output, newer.output)
     runs = dict(older.runs)
     for key, run in newer.runs.items():
         if key not in runs or outranks(run, runs[key]):

@@ -87,6 +87,27 @@ class Home(str):
 NO_LABEL, NO_HOME = Label(), Home()
 
 
+class OutputFile(NamedTuple):
+    """A file into which a map prints; see commands/tasks/output_files.py."""
+
+    serial: int = 0  # grows with each change, so that the newest value is the greatest
+    node: str = ""  # the lasting id of the node on its machine
+    path: str = ""  # '' if there is no such file, or it is complete
+    start: int = 0  # the bytes that it had before
+    is_filtered: bool = False  # another program writes it, as in `map ... | sort >f`
+    first: int = 0  # the orders of the oldest and the youngest task that are printed
+    last: int = 0
+    tasks: int = 0
+    seen: int = 0  # the order up to which all tries have been printed
+
+    def is_same(self, other: OutputFile) -> bool:
+        """Return whether both are about one file."""
+        return (self.node, self.path) == (other.node, other.path)
+
+
+NO_OUTPUT_FILE = OutputFile()
+
+
 class NewTask(NamedTuple):
     """A task to add. It has been validated, and its files are in the store."""
 
@@ -99,6 +120,7 @@ class NewTask(NamedTuple):
     value: str = ""  # of a map: the value that this task is for
     key: str = ""  # from Adder.reserve, if it must be known before the task is added
     waits: int = 0  # see Record
+    template: str = ""  # of a map's first task: the command with its placeholders
 
 
 class Detail(TypedDict, total=False):
@@ -327,7 +349,7 @@ class Record:
     __slots__ = (
         "key order adder added name label origin home command needs value "
         "account deleted given_up upheld brought undelivered lost_attempt winner runs "
-        "released cancelled waits state digest text same group_shape"
+        "released cancelled waits template output state digest text same group_shape"
     ).split()
 
     def __init__(self, key: str = "", order: int = 0) -> None:
@@ -337,7 +359,7 @@ class Record:
         self.adder = ""  # the name of the node that added it
         self.account = ""  # see `owner`
         self.added = 0.0  # wall clock, for display
-        self.name = self.origin = self.command = self.value = ""
+        self.name = self.origin = self.command = self.value = self.template = ""
         self.label = NO_LABEL
         self.home = NO_HOME
         self.needs = NO_NEEDS
@@ -350,6 +372,7 @@ class Record:
         self.brought = ""  # set once its results are delivered: HOME, or a remark
         self.undelivered = ""  # why delivery failed; ignored once `brought` is set
         self.waits = 0  # of a job's first task: odd while the job is uncollected
+        self.output = NO_OUTPUT_FILE  # of the oldest task that a map prints
         # These two are set only for tasks with second copies of a run; see `is_reserve`
         # and `telling_run`.
         self.lost_attempt = 0  # the last attempt whose original run was lost or gave up
@@ -482,6 +505,11 @@ class Record:
             and (run.phase >= Phase.ENDED or not run.is_sealed)
         )
         return max(kept, key=run_order, default=None)
+
+    def ended_at(self) -> float:
+        """Return when it ended, or else when it was added. It is only for display."""
+        run = self.runs.get(self.telling_run() or "")
+        return max(self.added, run.detail.get("end", 0.0) if run else 0.0)
 
     def result_manifest(self) -> Content:
         """Return the manifest of its results; NO_CONTENT if there are none."""

@@ -12,14 +12,14 @@ from records.record import Record, State, derive
 
 T = TypeVar("T")
 
-_HEAD = Struct("!QBB")  # of a packed record: its order, its state and its model
+_HEAD = Struct("!QBBd")  # of a packed record: its order, state, model and end
 _STATES = list(State)
 # 4 KiB, no header. Setting up zlib's usual 256 KiB would be the main cost, but a record
 # that is longer than the window finds nothing in its model.
 _WINDOW, _MODEL_BYTES = -12, 3800
 MODELS_MAX = 256  # They are never freed, and their number must fit a byte.
 # A packed record above POOR_BYTES is unlike its model, probably that of another job.
-POOR_BYTES = 150
+POOR_BYTES = 158
 # A new model is made after this many bytes of such records for each existing model. So
 # the first jobs get theirs soon, and the models still last for 255 MiB of such records.
 WASTE_BYTES_PER_MODEL = 8 << 10
@@ -74,7 +74,7 @@ class Records(Mapping[str, Record]):
             return self.live[key].text or text_of(self.live[key])
         if key in self._recent:
             return self._recent[key][1]
-        _, _, model = _HEAD.unpack_from(self.packed[key])
+        _, _, model, _ = _HEAD.unpack_from(self.packed[key])
         unpacker = zlib.decompressobj(_WINDOW, self._models[model])
         return unpacker.decompress(self.packed[key][_HEAD.size :]).decode("ascii")
 
@@ -91,7 +91,7 @@ class Records(Mapping[str, Record]):
             self._waste = 0
         model = self._models[-1]
         packer = zlib.compressobj(1, zlib.DEFLATED, _WINDOW, 4, zlib.Z_FIXED, model)
-        head = _HEAD.pack(record.order, state, len(self._models) - 1)
+        head = _HEAD.pack(record.order, state, len(self._models) - 1, record.ended_at())
         self.packed[key] = head + packer.compress(data) + packer.flush()
         if len(self.packed[key]) > POOR_BYTES:
             self._waste += len(self.packed[key])
@@ -115,13 +115,25 @@ class Records(Mapping[str, Record]):
         """Return a record's order, key and state, without unpacking it."""
         if key in self.live:
             return self.live[key].order, key, self.live[key].state
-        order, state, _ = _HEAD.unpack_from(self.packed[key])
+        order, state, _, _ = _HEAD.unpack_from(self.packed[key])
         return order, key, _STATES[state]
+
+    def ended_at(self, key: str) -> float:
+        """Return `Record.ended_at` without unpacking; 0 if the record is gone."""
+        if key in self.packed:
+            return float(_HEAD.unpack_from(self.packed[key])[-1])
+        return self.live[key].ended_at() if key in self.live else 0.0
+
+    def sort_by_end(self) -> None:
+        """Put the packed records in order, which the disk does not keep."""
+        self.packed = {
+            k: self.packed[k] for k in sorted(self.packed, key=self.ended_at)
+        }
 
     def heads(self) -> Iterator[tuple[int, str, State]]:
         """Yield the order, key and state of each record, without unpacking any."""
         for key, packed in self.packed.items():
-            order, state, _ = _HEAD.unpack_from(packed)
+            order, state, _, _ = _HEAD.unpack_from(packed)
             yield order, key, _STATES[state]
         for key, record in self.live.items():
             yield record.order, key, record.state

@@ -10,6 +10,7 @@ import time
 from typing import Iterable, Sequence
 
 from commands.following import causes, fetches, reasons
+from commands.overview.job_explanation import one_line
 from commands.overview.tally import Tally, count_safe, tally_jobs, time_left
 from commands.port.call import Call
 from commands.port.columns import GAP, cut, table_lines, width_of
@@ -23,7 +24,7 @@ from records.units import format_duration
 ELASTIC = ("JOB", "FINISHED", "OWNER", "DIRECTORY", "RESULT")
 ELASTIC_COLUMNS_MIN = 9
 RESULT_COLUMNS_MIN = 24  # for a count of failures and two machines
-EXAMINED_MAX = 100  # of a job's tasks in one state, to find machines, causes and ends
+EXAMINED_MAX = 100  # of a job's tasks in one state, to find machines and causes
 MACHINES_SHOWN = 3
 
 
@@ -32,6 +33,7 @@ class JobRow(NamedTuple):
 
     cells: dict[str, str]
     notes: list[str]
+    command: str = ""  # It gets the room that all notes leave.
 
 
 async def census(call: Call, labels: Iterable[str]) -> tuple[list[Tally], list[Tally]]:
@@ -50,7 +52,7 @@ async def census(call: Call, labels: Iterable[str]) -> tuple[list[Tally], list[T
     active = [tally for tally in (*named, *unnamed.values()) if tally.is_active]
     active.sort(key=lambda tally: (not tally.count(State.RUNNING), tally.age))
     finished = [tally for tally in named if not tally.is_active]
-    return active, sorted(finished, key=lambda tally: -tally.rank)
+    return active, sorted(finished, key=lambda tally: (-tally.end, -tally.age))
 
 
 def activity(active: list[Tally]) -> str:
@@ -68,16 +70,18 @@ def folded(tallies: list[Tally], noun: str) -> str:
 
 
 async def job_rows(
-    call: Call, tallies: list[Tally], has_safety: bool = False
+    call: Call, tallies: list[Tally], is_full: bool = False
 ) -> list[JobRow]:
-    """Describe some jobs. `has_safety` adds SAFE, which examines every open task."""
+    """Describe some jobs. `is_full` adds commands, and SAFE, which is costly."""
     rows = []
     for tally in tallies:
         first = call.core.queue.records.get(tally.first)
         if first is not None:
             describe = _active_row if tally.is_active else _finished_row
             rows.append(describe(call, tally, first))
-            if has_safety:
+            if is_full and tally.label:
+                rows[-1] = rows[-1]._replace(command=first.template or first.command)
+            if is_full and tally.is_active:
                 safe = await count_safe(call, tally)
                 rows[-1].cells["SAFE"] = "all" if safe == tally.total else str(safe)
         await call.checkpoint()
@@ -117,8 +121,7 @@ def _active_row(call: Call, tally: Tally, first: Record) -> JobRow:
 
 
 def _finished_row(call: Call, tally: Tally, first: Record) -> JobRow:
-    latest = (x for state in State for x in tally.latest(call, state, EXAMINED_MAX))
-    end = max((reasons.detail(x).get("end", 0.0) for x in latest), default=0.0)
+    end = tally.end if tally.end > first.added else 0.0
     states = filter(tally.count, (State.DONE, State.DELETED))
     result = ", ".join(f"{tally.count(state)} {state.value}" for state in states)
     notes = []
@@ -167,14 +170,15 @@ def _failures(call: Call, tally: Tally) -> list[str]:
 
 def lines_needed(rows: list[JobRow]) -> int:
     """Return the height of a table with all its notes."""
-    return bool(rows) + sum(1 + len(row.notes) for row in rows)
+    return bool(rows) + sum(1 + len(row.notes) + bool(row.command) for row in rows)
 
 
 def job_lines(call: Call, rows: list[JobRow], width: int, room: int) -> list[str]:
     """Format all rows, and as many notes as fit into `room` lines with them."""
     if not rows:
         return []
-    are_failures_told = lines_needed(rows) <= room or all(
+    for_commands = room - 1 - sum(1 + len(row.notes) for row in rows)
+    are_failures_told = for_commands >= 0 or all(
         row.cells.get("FAILED") == "-" for row in rows
     )
     headings = [x for x in rows[0].cells if x != "FAILED" or not are_failures_told]
@@ -186,7 +190,11 @@ def job_lines(call: Call, rows: list[JobRow], width: int, room: int) -> list[str
     spare = max(room - 1 - len(rows), 0)
     for text, row in zip(texts, rows):
         notes = [cut(GAP + printable(note), width) for note in row.notes[:spare]]
-        lines += [text, *notes]
+        lines.append(text)
+        if row.command and for_commands > 0:
+            for_commands -= 1
+            lines.append(cut(f"{GAP}$ {one_line(row.command[: 2 * width])}", width))
+        lines += notes
         spare -= len(notes)
     return lines
 

@@ -20,9 +20,9 @@ from commands.port.call import ANY_NUMBER, Call
 from commands.port.columns import TextTable, cut
 from commands.port.short_names import ShortNames
 from commands.port.wording import counted
-from commands.tasks import get_queue
+from commands.tasks import get_queue, output_files
 from node.terminal import printable
-from records.record import Record, State
+from records.record import Label, Record, State
 from records.units import format_duration, format_size
 
 TASK_HEADINGS = ("TASK", "ID", "MACHINE", "TIME", "")
@@ -33,6 +33,7 @@ TASK_LINES_KEPT = 5  # Machines become a grid rather than leave fewer to running
 JOB_LINES_KEPT = 7  # however many machines there are
 PROMPT_LINES = 2  # the command as typed, and the next prompt
 FINISHED_IN_TOP, FINISHED_IN_JOBS = 3, 8
+FILES_SHOWN = 2  # that lack output
 RECENT_S = 600.0  # how long top shows the failure of a task that belongs to no job
 
 
@@ -58,20 +59,35 @@ async def jobs_screen(call: Call, is_complete: bool) -> list[str]:
     """Return the lines of leoronic_jobs."""
     active, finished = await job_tables.census(call, current_labels(call))
     height = ANY_NUMBER if is_complete else call.caller.lines - PROMPT_LINES - 1
-    undelivered = sum(tally.undelivered for tally in active + finished)
-    warning = ""
-    if undelivered:
-        what = f"The results of {counted(undelivered)} were not delivered"
-        warning = what + ". See: leoronic_doctor"
-        height = height - 1
-    screen, machines = await _begin(call, active, call.width, height, has_safety=True)
+    warnings = await _warnings(call, active + finished, is_complete)
+    height -= sum(map(call.height_of, warnings))
+    screen, machines = await _begin(call, active, call.width, height, is_full=True)
     screen.add(machines.grid(screen.room))
     most = ANY_NUMBER if is_complete else FINISHED_IN_JOBS
-    footer = await _add_finished(call, screen, finished, call.width, most)
+    footer = await _add_finished(call, screen, finished, call.width, most, is_full=True)
     if not (active or finished) and call.core.queue.records:
         footer = get_queue.totals(call.core) + ". See: leoronic_get_queue"
     lines = [cut(line, call.width) for line in screen.lines]
-    return lines + list(filter(None, [footer, warning]))
+    return lines + list(filter(None, [footer, *warnings]))
+
+
+async def _warnings(call: Call, jobs: list[Tally], is_complete: bool) -> list[str]:
+    """Say which outputs and results have not arrived, latest first."""
+    ranks = {tally.label: rank for rank, tally in enumerate(jobs)}
+    files = sorted(
+        await output_files.incomplete(call, ranks), key=lambda x: ranks[x.job]
+    )
+    shown = files if is_complete else files[:FILES_SHOWN]
+    lines = [printable(each.notice(call)) for each in shown]
+    if files[len(shown) :]:
+        more = counted(len(files) - len(shown), "more such file")
+        lines.append(f".. and {more}: leoronic_jobs --all")
+    lacking = [tally for tally in jobs if tally.undelivered]
+    if lacking:
+        count = counted(sum(tally.undelivered for tally in lacking))
+        advice = f"See: leoronic_why {Label(lacking[0].label).name}"
+        lines.append(f"The results of {count} were not delivered. {advice}")
+    return lines
 
 
 class LiveScreen:
@@ -103,7 +119,7 @@ class LiveScreen:
 
 
 async def _begin(
-    call: Call, active: list[Tally], width: int, height: int, has_safety: bool = False
+    call: Call, active: list[Tally], width: int, height: int, is_full: bool = False
 ) -> tuple[Screen, MachineTable]:
     """Start a screen with the totals and unfinished jobs, leaving room for nodes."""
     machines = MachineTable(call.core, width)
@@ -112,16 +128,21 @@ async def _begin(
     room -= len(machines.grid(room - JOB_LINES_KEPT))
     count = len(active) if len(active) < room else max(room - 2, 0)
     more = [".. and " + folded(active[count:], "more job")] if active[count:] else []
-    rows = await job_rows(call, active[:count], has_safety)
+    rows = await job_rows(call, active[:count], is_full)
     screen.add(job_lines(call, rows, width, room - len(more)) + more)
     return screen, machines
 
 
 async def _add_finished(
-    call: Call, screen: Screen, finished: list[Tally], width: int, most: int
+    call: Call,
+    screen: Screen,
+    finished: list[Tally],
+    width: int,
+    most: int,
+    is_full: bool = False,
 ) -> str:
     """Add the jobs that finished last, and return a line about the others, or ""."""
-    rows = await job_rows(call, finished[: min(most, max(screen.room - 1, 0))])
+    rows = await job_rows(call, finished[: min(most, max(screen.room - 1, 0))], is_full)
     while rows[1:] and lines_needed(rows) > screen.room:
         rows.pop()
     screen.add(job_lines(call, rows, width, screen.room))

@@ -18,10 +18,10 @@ SAFETY_BATCH = 1000  # tasks examined between two checkpoints
 class Tally:
     """The keys of one job's tasks. Finished ones are in the order of their ends."""
 
-    def __init__(self, label: str, first: str, age: int = 0, rank: int = 0) -> None:
+    def __init__(self, label: str, first: str, age: int = 0) -> None:
         self.label = label  # "" for tasks that belong to no job
         self.first, self.age = first, age  # the key and the order of its oldest task
-        self.rank = rank  # higher for a job that has finished later
+        self.end = 0.0  # of its last task, once all have finished
         self.keys: dict[State, list[str]] = {state: [] for state in State}
         self.undelivered = 0  # These are among the failed.
 
@@ -76,11 +76,13 @@ async def tally_jobs(call: Call, labels: Iterable[str]) -> list[Tally]:
         await call.checkpoint()
         age, first, _ = min(heads[ranks[key]] for key in keys)
         newest = sorted({ranks[replaced.get(key, key)] for key in keys})
-        tally = Tally(label, first, age, newest[-1])
+        tally = Tally(label, first, age)
         for _, key, state in map(heads.__getitem__, newest):
             is_undelivered = key in undelivered
             tally.undelivered += is_undelivered
             tally.keys[State.FAILED if is_undelivered else state].append(key)
+        if not tally.is_active:
+            tally.end = max(queue.records.ended_at(heads[rank][1]) for rank in newest)
         found.append(tally)
     return sorted(found, key=lambda tally: (tally.age, tally.first))
 

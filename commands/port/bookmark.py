@@ -32,6 +32,7 @@ class WaitPosition(NamedTuple):
     marks: Marks = {}
     is_spoiled: bool = False
     jobs: Sequence[str] = ()  # the labels of those that the call sums up at its end
+    output_task: str = ""  # the one that has the note of a map's output file
 
 
 class SavedBookmark(NamedTuple):

@@ -20,6 +20,7 @@ from commands.inputs.chosen_files import InputReading
 from commands.inputs.copy_plan import Copying
 from commands.inputs.recipe import FILES_MAX, Recipe
 from commands.port.call import Call
+from commands.port.columns import cut
 from commands.port.errors import UsageError
 from commands.port.remote_work import RemoteGenerator
 from commands.port.wording import quoted
@@ -34,6 +35,7 @@ from records.record import NewTask
 from records.submitter import NODE, Submitter
 from records.ways import asks_for_nodes_programs
 
+TEMPLATE_CHARS_MAX = 1000  # of a map's command, as it is kept for display
 WITHHELD_MAX = 20  # how many named but unsent paths a record lists
 
 
@@ -218,6 +220,9 @@ class Builder:
                 needs = _with_piece(needs, self._values.pieces[row])
             value = self._values.shown(row)
             tasks.append(NewTask(command, needs, home=model.home, value=value))
+            if row == 0 and self._values.fields is not None:
+                template = cut(self._values.command, TEMPLATE_CHARS_MAX)
+                tasks[0] = tasks[0]._replace(template=template)
             await self._call.checkpoint()
         return tasks
 

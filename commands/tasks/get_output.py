@@ -11,6 +11,7 @@ from commands.following.unread_outputs import UnreadOutputs, catch_up
 from commands.port.call import Call
 from commands.port.errors import Refused, WrongOutput
 from commands.port.wording import counted
+from commands.tasks import output_files
 from commands.tasks.wait import attend
 from records.record import NO_CONTENT
 from records.units import format_size
@@ -27,8 +28,15 @@ async def get_output(call: Call) -> int:
                `map ... 2>&1` the two are one, which only a terminal is shown
     --follow   keep printing until the task has finished
     """
-    options, words = call.parse(1, 1, "stderr", "follow")
-    records = await lookup.select(call, words[0])
+    options, words = call.parse(1, 1, "stderr", "follow", "complete")
+    if "complete" in options:
+        from commands.tasks.output_completion import complete
+
+        if "stderr" in options:
+            raise call.usage_error("--complete is only for standard output")
+        return await complete(call, words[0])
+    records, job = await lookup.match(call, words[0])
+    is_whole = "follow" in options or not lookup.awaited(call.core, records)
     streams = (
         await _errors_of(call, records) if "stderr" in options else printing.STDOUT
     )
@@ -53,6 +61,8 @@ async def get_output(call: Call) -> int:
         call.err(f"{what}. See: leoronic_get_output --stderr {_name_of(records)}")
     if "stderr" in options and code == 0 and call.width:
         await _explain_silence(call, records)
+    if is_whole and code == 0 and "stderr" not in options:
+        await output_files.on_printed(call, job)
     return code
 
 

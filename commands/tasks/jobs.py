@@ -15,6 +15,7 @@ from commands.overview.tally import current_labels as current_labels
 from commands.port.call import Call
 from commands.port.columns import table_lines
 from commands.port.wording import counted
+from commands.tasks import output_files
 from records.compat import NamedTuple
 from records.record import Label, State
 from records.units import format_duration
@@ -67,7 +68,8 @@ async def jobs(call: Call) -> None:
     for job in found:
         if job.undelivered:
             what = f"the results of {counted(job.undelivered)} were not delivered"
-            call.err(f"{job.name}: {what}. See: leoronic_doctor")
+            call.err(f"{job.name}: {what}. See: leoronic_why {job.name}")
+    await output_files.report(call)
 
 
 def table(found: list[Job]) -> list[str]:

@@ -18,6 +18,7 @@ from commands.port.bookmark import WaitPosition
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import TIMED_OUT, Refused, WrongOutput, parse_seconds
 from commands.port.wording import counted
+from commands.tasks import output_files
 from node.contents.delivery_notes import LISTED_MAX, split_outside, split_report
 from node.futures import NEVER
 from records.compat import NamedTuple
@@ -83,6 +84,7 @@ async def wait(call: Call) -> int:
     code = await _await_all(
         call, remaining, WaitScope(by_id, covered), deadline, failures, summary
     )
+    await output_files.report(call, None if is_everything else covered)
     if last:
         call.err(lookup.rest_of_job(core, last, "wait"))
     return code
@@ -225,11 +227,15 @@ async def attend(
     with UnreadOutputs(call, streams) as unread:
         await unread.expect(remaining)
         notes = Notes(call, unread, summary or Summary(call))
+        if notes.summary.is_map:
+            notes.file = await output_files.begin(call, remaining)
         try:
             failures = await _follow(call, remaining, streams, until, printer_of, notes)
         except Refused:
             notes.gaps.report(call)
             raise
+    if notes.file and not (remaining or notes.flaws()):
+        notes.file.settle(call, has_failures=State.FAILED in failures.states())
     await notes.programs.report()
     notes.conclude(has_failures=bool(failures or remaining))
     return failures
@@ -301,6 +307,7 @@ def _position(
         failures=list(failures.keys),
         flaws=notes.flaws(),
         jobs=list(notes.summary.jobs),
+        output_task=notes.file.key if notes.file else "",
     )
 
 
@@ -313,6 +320,7 @@ class Notes:
 
     def __init__(self, call: Call, unread: UnreadOutputs, summary: Summary) -> None:
         self.summary = summary
+        self.file: output_files.NotedFile | None = None  # which gets the outputs
         self.gaps = Gaps()
         self.programs = ProgramNotes(call)
         self.earlier_flaws: Sequence[str] = ()  # `flaws` from before an update

@@ -29,20 +29,28 @@ async def why(call: Call) -> None:
     options, words = call.parse(1, 1, "all")
     tasks, job = await lookup.match(call, words[0])
     stay = await reason_to_stay(call, job, tasks) if job else ""
+    is_over = job and not any(state in UNFINISHED for state in tasks.states())
+    room = max(call.caller.lines - RESERVED_LINES, 1)
     if "all" in options or not call.width:
         await _list_each(call, tasks, is_all="all" in options)
         call.err(stay)
+        for line in await _report(call, job, 0, []) if is_over else ():
+            call.err(line)
+        return
+    if is_over:
+        details = [] if len(tasks) > 1 else _about(call, tasks[0])
+        for line in await _report(call, job, room + 1, details):  # It has the pointer.
+            call.line(line)
         return
     if len(tasks) > 1:
         from commands.overview.job_explanation import explain_job
 
         lines = await explain_job(call, tasks)
     else:
-        lines = [*_explain_task(call, tasks[0], is_plain=True), *_measured(tasks[0])]
+        lines = _about(call, tasks[0])
     if stay:
         lines.insert(1, "  " + stay)
     heights = map(call.height_of, lines)
-    room = call.caller.lines - RESERVED_LINES
     count = max(sum(total <= room for total in accumulate(heights)), 1)
     for line in lines[:count]:
         call.line(line)
@@ -51,6 +59,17 @@ async def why(call: Call) -> None:
 
         rest = "the rest" if lines[count:] else "each task"
         call.line(f"For {rest}: leoronic_why --all {quote(words[0])}")
+
+
+async def _report(call: Call, job: str, height: int, details: list[str]) -> list[str]:
+    from commands.overview.job_outcome import JobOutcome
+    from commands.overview.job_report import report_on
+
+    return await report_on(call, await JobOutcome.read(call, job), height, details)
+
+
+def _about(call: Call, record: Record) -> list[str]:
+    return [*_explain_task(call, record, is_plain=True), *_measured(record)]
 
 
 async def _list_each(call: Call, tasks: TaskList, is_all: bool) -> None:

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Iterable, Mapping
 from weakref import WeakKeyDictionary
 
 from commands.port.call import Call
-from commands.web.outcomes import end_of
 from records.record import State
 
 if TYPE_CHECKING:
@@ -73,7 +72,7 @@ async def update(call: Call) -> None:
     for job in [job for job in queue.jobs if job not in palette.colours]:
         if job in queue.jobs:
             last = queue.records[queue.labels[queue.jobs[job][-1]][-1]]
-            ends[job], ages[job] = end_of(last), last.order
+            ends[job], ages[job] = last.ended_at(), last.order
         await call.checkpoint()
     tasks = [record for record in call.core.scheduler.unfinished if record.label]
     unfinished = {record.label.name for record in tasks}

@@ -8,6 +8,7 @@ from commands.port.errors import Refused
 from commands.port.wording import quoted
 from commands.tasks import jobs
 from commands.web.job_colours import colour_of
+from commands.web.job_reports import report_of
 from commands.web.outcomes import Outcomes
 from commands.web.task_views import (
     SQUARES_MAX,
@@ -45,8 +46,15 @@ async def job(call: Call, name: str) -> object:
     keys = call.core.queue.labels.get(label, [])[:SQUARES_MAX]
     tries = await lookup.load(call, lookup.newest_tries(call, keys).keys)
     outcomes = await Outcomes.read(call)
+    report = [] if summary.waiting or summary.running else await report_of(call, label)
     return await describe(
-        call, label, summary, outcomes, FAILURES_SHOWN, squares=squares(tries)
+        call,
+        label,
+        summary,
+        outcomes,
+        FAILURES_SHOWN,
+        squares=squares(tries),
+        report=report,
     )
 
 
@@ -98,6 +106,7 @@ async def describe(
         "unfinished_owners": sorted({record.owner for record in live}),
         "is_newest": queue.last_under(summary.name) == label,
         "fetch_note": fetches.sentence(fetches.fetchers_for(call.core, live)),
+        "template": first.template or None,
     }
 
 

@@ -12,8 +12,9 @@ from commands.port.call import Call
 from commands.port.errors import parse_argument
 from commands.tasks import get_queue
 from commands.web.job_colours import colour_of
-from commands.web.task_views import COMMAND_CHARS, attempts, rows
+from commands.web.task_views import COMMAND_CHARS, Attempt, attempts, rows
 from node.links.services import Service
+from records.record import UNFINISHED, Record
 
 FAILURES_SHOWN = 5
 RUNS_MAX = 3000  # bars of the timeline
@@ -95,6 +96,8 @@ async def timeline(call: Call, since: str = "") -> object:
         command = record.command[:COMMAND_CHARS]
         job = record.label.name
         for attempt in attempts(record):
+            if attempt.at and not attempt.end:
+                attempt = attempt._replace(end=_latest_end(record, attempt))
             if attempt.at and (attempt.end or time.time()) >= begin:
                 runs.append((record.shown, command, *attempt, job))
                 colours[job] = colour_of(call, job)
@@ -107,6 +110,21 @@ async def timeline(call: Call, since: str = "") -> object:
         "transfers": await _transfers(call, begin),
         "colours": colours,
     }
+
+
+def _latest_end(record: Record, attempt: Attempt) -> float | None:
+    """Return by when a run that reported no end was over; None if it may not be.
+
+    That is the start of the run that replaced it, or else the end of its task.
+    """
+    at = attempt.at or 0.0
+    starts = (r.detail.get("at", 0.0) for r in record.runs.values() if not r.original)
+    later = [start for start in starts if start > at]
+    if later and attempt.phase != "started":
+        return min(later)
+    if record.state in UNFINISHED:
+        return None if attempt.phase == "started" else at
+    return max(record.ended_at(), at)
 
 
 async def _transfers(call: Call, since: float) -> list[tuple[object, ...]]:

@@ -5,15 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
 
-from commands.following import lookup, reasons
 from commands.port.call import Call
 from commands.tasks import get_queue
 from records.record import Record, State
 
 if TYPE_CHECKING:
     from cluster.core import Core
-
-ENDS_EXAMINED = 100  # of a job's last tasks, both as they were added and as they ended
 
 # A finished job's label -> its number of records, which a retry changes, and its end.
 _ends: WeakKeyDictionary[Core, dict[str, tuple[int, float]]] = WeakKeyDictionary()
@@ -28,8 +25,6 @@ class Outcomes:
         self._call = call
         self._labels = queue.labels
         self._ages = {key: order for order, key, _ in heads}
-        ended = (key for _, key, state in heads if state in (State.DONE, State.FAILED))
-        self._ranks = {key: rank for rank, key in enumerate(ended)}
         self._failed = {key for _, key, state in heads if state is State.FAILED}
         self._failed.update(record.key for record in undelivered)
         self._failed.difference_update(get_queue.superseded(call.core, self._ages))
@@ -55,15 +50,8 @@ class Outcomes:
         """Return when a finished job's last run ended, or else when it was added."""
         size, end = self._ends.get(label, (0, 0.0))
         if size != len(self._labels.get(label, ())):
-            keys = self.keys(label)
-            by_age = [key for key in keys if key in self._ranks]
-            by_end = sorted(by_age, key=self._ranks.__getitem__)  # until a restart
-            last = {*keys[-1:], *by_age[-ENDS_EXAMINED:], *by_end[-ENDS_EXAMINED:]}
-            end = max(map(end_of, await lookup.load(self._call, last)), default=0.0)
+            keys = self._labels.get(label, [])
+            end = max(map(self._call.core.queue.records.ended_at, keys), default=0.0)
             self._ends[label] = len(keys), end
+            await self._call.checkpoint()
         return end
-
-
-def end_of(record: Record) -> float:
-    """Return when a task ended, or else when it was added."""
-    return reasons.detail(record).get("end", record.added)

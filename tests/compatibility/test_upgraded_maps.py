@@ -26,3 +26,7 @@ def test_its_log_and_its_own_results_are_no_changes(release):
         ann.check(f"{maps}\necho >>convert.sh\n{maps}")
         for name, data in files.items():
             assert (ann.folder / name).read_bytes() == data + b"x\n"
+        job = ann.node.rows()[0]["name"]
+        report = ann.sh("leoronic_why " + job)[2]
+        assert "first task's command: bash convert.sh a" in report, report
+        assert "3 tasks: 3 done" in report and "ran for" in report

@@ -15,7 +15,7 @@ from tests.support.versions.updates import Ghost, edit
 PROTOCOL_AND_FORMAT = 14, 7
 FIELDS = {
     "Record": "k o by who at id label re home c n del gu up free stop got fail lost "
-    "won waits val runs",
+    "won waits map to val runs",
     "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge "
     "race most units start data halt",
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
@@ -34,12 +34,13 @@ FIELDS = {
     "File": "name digest size mode",
     "Content": "size digest",
     "Run": "worker inc phase detail",
+    "OutputFile": "serial node path start is_filtered first last tasks seen",
     "Phase": "GRANTED STARTED LOST RETURNED ENDED UNDONE",
 }
 
 
 def test_the_fields_of_a_record_change_only_with_the_protocol_and_the_format():
-    tuples = "Workspace StartTime LargeData Layer File Content Run".split()
+    tuples = "Workspace StartTime LargeData Layer File Content Run OutputFile".split()
     found = {
         "Record": encoding.FIELDS,
         "Needs": [name for name, _ in NEEDS.values()],

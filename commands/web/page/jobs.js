@@ -47,7 +47,7 @@ export function jobEntry(job, images, now, names = []) {
 	const state = [tally(job, ["done", "running", "waiting", "deleted"]), job.fetch_note || spelt(job.reason)].filter(Boolean).join(": ");
 	return html("div.job", { "data-key": job.name },
 		html("div.row.name", {}, html("b.cut", {}, swatch(job.colour), job.is_newest ? jobLink(job.name, names) : job.name + " (earlier)"),
-			html("code.soft.cut.grow.extra", { title: job.command }, job.command)),
+			html("code.soft.cut.grow.extra", { title: job.template || job.command }, job.template || job.command)),
 		origin(job, now),
 		html("div.row.buttons", {}, actions(job)),
 		job.waiting < job.tasks && progress(job),
@@ -56,13 +56,17 @@ export function jobEntry(job, images, now, names = []) {
 		thumbnails(images));
 }
 
+/** The lines of `leoronic why` for a finished job. An indented one belongs to the one above. */
+const report = (lines) => lines.length > 0 && html("div.card.report", { "data-key": "report" },
+	lines.map((line) => html(line.startsWith(" ") ? "p.prose.detail" : "p.prose", {}, line.trim())));
+
 export async function job(now, name) {
 	const [found, images] = await Promise.all([request(path("job", name)), request(path("images", name) + "?most=24")]);
 	const running = found.running ? (await request("tasks?" + new URLSearchParams({ state: "running", text: name }))).tasks : [];
 	const memory = running.length ? await request("memory") : {};
 	const more = found.failed - found.failures.length;
 	return [
-		html("div.stack", {}, html("div.card", {}, jobEntry(found, images, now.at)), squares(found.squares, found.colour)),
+		html("div.stack", {}, html("div.card", {}, jobEntry(found, images, now.at)), report(found.report), squares(found.squares, found.colour)),
 		found.failures.length > 0 && section("failures", "Failures", taskTable(found.failures, now.at)),
 		running.length > 0 && section("running", "Running", taskTable(running, now.at, memory)),
 		html("p.soft", {}, more > 0 && `${more} more failed. `, html("a", { href: "#" + path("tasks", "", name) }, "List all of its tasks")),

@@ -61,7 +61,7 @@ function pastRow(work, now, names) {
 	const rest = tally(work, ["done", "deleted"]);
 	return html("div.past", { "data-key": work.id || work.name },
 		html("span.cut", {}, swatch(work.colour), work.id ? taskLink(work.id) : jobLink(work.name, names)),
-		html("span.soft.cut", { title: [problem, rest, work.command].filter(Boolean).join("\n") }, html("span.bad", {}, problem), problem && rest && ", ", rest),
+		html("span.soft.cut", { title: [problem, rest, work.template || work.command].filter(Boolean).join("\n") }, html("span.bad", {}, problem), problem && rest && ", ", rest),
 		html("span.soft.cut.owner", { title: work.owner }, work.owner),
 		html("span.soft.extra", {}, directory(work)),
 		html("span.soft.fixed.extra", { title: "How long it ran" }, took(work)),
@@ -72,7 +72,7 @@ function finishedPanel(found, now, most, more) {
 	const failedTasks = now.failed.filter((task) => !task.name);
 	const past = [...found.finished, ...failedTasks].sort((a, b) => endOf(b) - endOf(a)).slice(0, most);
 	const note = found.finished_jobs > 0 && count(found.finished_jobs, "job") + (found.failed_jobs ? `, ${found.failed_jobs} with failures` : "");
-	return past.length > 0 && panel("finished", "Finished", note, html("div.card.list", {},
+	return past.length > 0 && panel("finished", "Finished", note, html("div.card.list.pasts", {},
 		past.map((work) => pastRow(work, now.at, namesOf(found))), found.finished_jobs + failedTasks.length > most && more));
 }
 

@@ -102,14 +102,16 @@ function taskRow(task, now, memory, tasks) {
 }
 
 /** A table. `columns` are [class, heading]. */
-export function table(columns, rows) {
+export function table(columns, rows, style = "") {
 	const heads = columns.map(([name, heading]) => html("th.col-" + name, {}, heading));
-	return html("table", {}, html("thead", {}, html("tr", {}, heads)), html("tbody", {}, rows));
+	return html("table", { style }, html("thead", {}, html("tr", {}, heads)), html("tbody", {}, rows));
 }
 
 export function taskTable(tasks, now, memory = {}) {
 	const columns = [["task", "Task"], ["state", "State"], ["node", "Node"], ["date", "Added"], ["time", "Time"], ["detail", "Command"], ["action", ""]];
-	return table(columns, tasks.map((task) => taskRow(task, now, memory, tasks)));
+	const longest = (textOf) => Math.max(0, ...tasks.map((task) => textOf(task).length));
+	const widths = `--task: ${longest(titleOf) + 7}ch; --node: ${longest((task) => task.node || "") + 6}ch`;
+	return table(columns, tasks.map((task) => taskRow(task, now, memory, tasks)), widths);
 }
 
 /** One small square for each task of a job, [id, state], coloured like its bar. */

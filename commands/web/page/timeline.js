@@ -3,7 +3,7 @@
 import { path, request } from "./api.js";
 import { html } from "./dom.js";
 import { duration, size } from "./format.js";
-import { choices, empty, jobLink, paint } from "./parts.js";
+import { choices, empty, jobLink, paint, telling } from "./parts.js";
 
 const RANGES = [["0.1667", "10 minutes"], ["1", "1 hour"], ["6", "6 hours"], ["24", "1 day"]];
 const LEGEND_JOBS = 24;
@@ -18,14 +18,9 @@ const MARKS = [["run-failed", "failed"], ["run-lost", "node lost"], ["run-requeu
 
 function readRuns(rows, now) {
 	const runs = rows.map(([id, command, node, at, end, exit, attempt, phase, why, job]) =>
-		({ id, command, node: node || "?", at, end: end || now, hasEnd: Boolean(end), exit, attempt, phase, why, job }));
+		({ id, command, node: node || "?", at, end: end || now, exit, attempt, phase, why, job }));
 	const byTask = new Map();
 	for (const run of runs) byTask.set(run.id, [...(byTask.get(run.id) || []), run]);
-	for (const run of runs.filter((one) => !one.hasEnd && one.phase !== "started")) {
-		// Nobody knows when a lost run ended, so draw it up to the next attempt.
-		const later = byTask.get(run.id).filter((other) => other.at > run.at);
-		run.end = Math.min(run.end, ...later.map((other) => other.at));
-	}
 	for (const run of runs) {
 		run.isTwice = byTask.get(run.id).some((other) => other !== run && other.at < run.end && run.at < other.end);
 	}
@@ -50,7 +45,7 @@ function markOf(run) {
 	return run.exit ? "run-failed" : "";
 }
 
-function nodeLanes(name, runs, transfers, { position, colourOf, isSmall, ticks }) {
+function nodeLanes(name, runs, transfers, { position, colourOf, isSmall, ticks }, names) {
 	const lanes = assignLanes(runs);
 	const lanePx = isSmall ? Math.min(SMALL_RUN_PX, SMALL_NODE_PX / lanes) : RUN_PX;
 	const runsPx = lanes * lanePx;
@@ -66,7 +61,7 @@ function nodeLanes(name, runs, transfers, { position, colourOf, isSmall, ticks }
 		style: `${position(transfer)}; top: ${MARGIN_PX + runsPx + transfer.lane * TRANSFER_PX}px`,
 	});
 	const lines = ticks.map(([left]) => html("i", { style: `left: ${left.toFixed(2)}%` }));
-	return html("div.track", { "data-key": name }, html("div.soft.cut", { title: name }, name),
+	return html("div.track", { "data-key": name }, html("div.soft.cut", { title: name }, telling(name, names)),
 		html("div.lanes", { style: `height: ${height}px` }, lines, runs.map(runBar), transfers.map(transferBar)));
 }
 
@@ -112,8 +107,8 @@ async function chart(since, isSmall) {
 	const on = (bars, name) => bars.filter((bar) => bar.node === name);
 	const names = Array.from(new Set(all.map((bar) => bar.node))).sort();
 	const labels = ticks.filter(([left]) => left < 92).map(([left, label]) => html("span.fixed", { style: `left: ${left.toFixed(2)}%` }, label));
-	return html("div.card", {},
-		names.map((name) => nodeLanes(name, on(runs, name), on(transfers, name), scale)),
+	return html("div.card.tracks", {},
+		names.map((name) => nodeLanes(name, on(runs, name), on(transfers, name), scale, names)),
 		html("div.track", {}, html("span"), html("div.axis.soft", {}, labels)),
 		legend(jobs, scale.colourOf, isSmall ? SMALL_LEGEND_JOBS : LEGEND_JOBS).slice(0, isSmall ? 1 : 2));
 }

@@ -115,6 +115,7 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_re
         assert (code, out.count(b": updated")) == (0, 3), err
         cluster.ledger.open_gate()
         first.call("leoronic_wait", "job")
+        assert b"lacks output" not in first.ask("jobs")[2]
         assert first.sh("cat *.out")[1] == b"1\n2\n3\n4\n5\n"
         ready = [row for row in first.members().values() if row["state"] == "ready"]
         assert [row["version"] for row in ready] == [VERSION] * 3

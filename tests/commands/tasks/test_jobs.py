@@ -108,8 +108,8 @@ def test_a_lack_of_memory_comes_with_a_suggestion(comrade):
     assert comrade.ask("wait", "resize").err[0].endswith(advice)
     piped = comrade.ask("why", "resize")
     assert piped.lines[-1] == "  " + advice
-    assert piped.err == ["leoronic: took 5.00s, peak memory 600M"]
-    assert comrade.ask("why", "resize", tty="1").lines[-2:] == [
+    assert piped.err[0] == "leoronic: took 5.00s, peak memory 600M"
+    assert comrade.ask("why", "resize", tty="1").lines[-3:-1] == [
         "  " + advice,
         "  took 5.00s, peak memory 600M",
     ]

@@ -188,7 +188,7 @@ def test_a_waiting_job_says_why_and_is_one_box_of_the_graph(cluster, browser, ad
     words = ["--no-wait", "--name", "big", "-c", "99", "echo {}", "--", *"abc"]
     first.call("leoronic_map", *words)
     first.call("leoronic_add", "--name", "then", "--after", "big", "echo then")
-    browser.show("jobs", "echo a", "no node has 99")
+    browser.show("jobs", "echo", "no node has 99")
     waits = json.loads(request(address[0] + "api/waits")[1])
     ((waiting, awaited),) = waits["links"]
     assert waits["steps"][waiting] == ["then", "waiting", "echo then"]
@@ -501,3 +501,20 @@ def test_a_killed_node_is_lost_and_the_page_says_where_to_continue(tmp_path_fact
                 "gone", lambda: 'To continue, run "leoronic web" on' in browser.text()
             )
             assert "@127.0.0.92" in browser.text()
+
+
+@pytest.mark.slow
+def test_a_finished_job_has_its_report_and_its_whole_name(cluster, browser):
+    name = "thumbnails-of-the-summer"
+    cluster.nodes[0].call("leoronic_map", "--name", name, "true {}", "--", "1", "2")
+    browser.set_viewport(1280)
+    browser.show("job/" + name, "command: true {}", "tasks by machine")
+    cut = """return [...document.querySelectorAll(arguments[0])]
+        .filter((x) => x.scrollWidth > x.clientWidth).map((x) => x.textContent)"""
+    for view, text, cells in (
+        ("jobs", "Finished", ".past > :first-child"),
+        ("tasks", "Command", "td.col-task, .col-task .cut, .col-node .cut"),
+        ("timeline", "requeued", ".track .cut"),
+    ):
+        browser.show(view, text)
+        assert browser.run(cut, cells) == []

@@ -1,0 +1,49 @@
+"""A finished job's report for the page, which asks for it again and again.
+
+Reading a job unpacks all its tasks, so the lines are kept until one of those changes.
+"""
+
+from __future__ import annotations
+
+from commands.overview.job_outcome import JobOutcome
+from commands.overview.job_report import report_on
+from commands.port.call import Call
+from node import advice
+from records.compat import NamedTuple
+
+KEPT_MAX = 16  # jobs
+REST_FACTOR = 10  # While results arrive, reading takes at most a tenth of the time.
+
+
+class _KeptReport(NamedTuple):
+    """A report, and what it was made from."""
+
+    lines: list[str]
+    version: int  # of the queue
+    fingerprint: int  # of the job's records
+    rests_until: float
+
+
+_kept: dict[tuple[str, int], _KeptReport] = {}  # by a job's label and number of records
+
+
+async def report_of(call: Call, label: str) -> list[str]:
+    """Return the lines that leoronic_why has for a finished job."""
+    queue = call.core.queue
+    keys = queue.labels.get(label, ())
+    job = label, len(keys)
+    kept = _kept.get(job)
+    began = call.core.now
+    version = queue.version
+    if kept and (kept.version == version or began < kept.rests_until):
+        return kept.lines
+    fingerprint = hash(tuple(map(queue.records.packed.get, keys)))
+    if kept is None or kept.fingerprint != fingerprint:
+        lines = await report_on(call, await JobOutcome.read(call, label))
+        lines = [advice.in_message(line, advice.COMMAND) for line in lines]
+        rest_s = REST_FACTOR * (call.core.now - began)
+        kept = _KeptReport(lines, version, fingerprint, began + rest_s)
+    _kept[job] = kept._replace(version=version)
+    if len(_kept) > KEPT_MAX:
+        del _kept[next(iter(_kept))]
+    return kept.lines
