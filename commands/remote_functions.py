@@ -55,6 +55,7 @@ async def _serve(role: Role, stream: Stream, job: str) -> None:
         outside_versions.note_final_versions,
         replaced.replaced_programs,
         survey.installed_programs,
+        versions_in_place.absent_paths,
         versions_in_place.first_changed,
         versions_in_place.has_version,
     ]

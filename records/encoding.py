@@ -39,6 +39,7 @@ from records.needs import (
     text_of_needs,
 )
 from records.record import Content, Detail, Home, Label, OutputFile, Phase, Record, Run
+from records.targets import TARGETS_MAX, DirectWrite
 
 RUNS_MAX = 1000  # of one task; far more than retries and losses can produce
 GIVEN_UP_BYTES_MAX = 300
@@ -142,6 +143,7 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "whole": many(DIGEST, FILES_MAX),
     "build": shared(_message),
     "nospace": flag,
+    "wrote": matching(f"[{''.join(DirectWrite)}]{{1,{TARGETS_MAX}}}"),
     "lack": _message,
     "void": _message,
     "missed": parse_path,

@@ -138,6 +138,7 @@ class Ended(NamedTuple):
     whole: tuple[str, ...] | None = None
     build: str | None = None
     nospace: bool | None = None
+    wrote: str | None = None
     # For verdicts.py, which decides what they mean.
     void: Void | None = None
     difference: str = ""  # of this machine's software, which may explain a failure

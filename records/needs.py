@@ -42,6 +42,7 @@ from records.submitter import (
     VARIABLES_NAME,
     Submitter,
 )
+from records.targets import TARGETS_MAX, OutsideTarget, Sharing
 
 # The names of the inputs that describe the caller's machine. They do not become files
 # in the task's directory.
@@ -145,6 +146,7 @@ class Needs(NamedTuple):
     start: StartTime | None = None
     data: LargeData = LargeData()
     halt: int = 0  # with --halt: a number that grows from call to call; see halting.py
+    targets: tuple[OutsideTarget, ...] = ()
 
     @property
     def has_workspace(self) -> bool:
@@ -314,6 +316,13 @@ def _large_data(value: object) -> LargeData:
     return LargeData(flag(is_large), digests, NUMBER(unlisted_bytes))
 
 
+def _target(value: object) -> OutsideTarget:
+    path, sharing, is_result = sequence(value)
+    if not parse_path(path).startswith("/"):
+        raise ValueError("not an absolute path")
+    return OutsideTarget(parse_path(path), Sharing(string(sharing)), flag(is_result))
+
+
 def _build(value: object) -> tuple[str, int]:
     name, size = sequence(value)
     return parse_path(name), NUMBER(size)
@@ -410,6 +419,7 @@ NEEDS: dict[str, tuple[str, Parser[object]]] = {  # field of Needs -> JSON name,
     "start": ("start", _start_time),
     "data": ("data", _large_data),
     "halt": ("halt", NUMBER),
+    "targets": ("to", many(_target, TARGETS_MAX)),
 }
 _NEEDS_IN_ORDER = dict(NEEDS[field] for field in Needs._fields)
 SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submitter

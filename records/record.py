@@ -12,6 +12,7 @@ from records.compat import NamedTuple, TypedDict
 from records.keys import NUMBER_MAX, run_order
 from records.needs import NO_NEEDS, File, Needs
 from records.submitter import Submitter
+from records.targets import DirectWrite, OutsideTarget
 
 SHOWN_CHARS = 16  # the longest generated id
 # The seconds of work in a range of tasks, and the multiple of that after which the
@@ -162,6 +163,7 @@ class Detail(TypedDict, total=False):
     whole: tuple[str, ...]  # digests of inputs that it read in parts, but almost fully
     build: str  # a program whose build on its worker differed from the submitter's
     nospace: bool  # it has printed that a disk was full, and nothing else shows that
+    wrote: str  # a DirectWrite for each of `Needs.targets`, up to the last write
     # The remaining fields are described in Evidence, and are read through it.
     lack: str
     void: str
@@ -517,6 +519,13 @@ class Record:
         if run is None or run.phase is Phase.UNDONE:
             return NO_CONTENT
         return run.detail.get("left", NO_CONTENT)
+
+    def direct_writes(self) -> list[tuple[OutsideTarget, DirectWrite]]:
+        """Return the targets that were written without a delivery while it ran."""
+        run = self.runs.get(self.telling_run() or "")
+        letters = "" if run is None or run.is_untrusted else run.detail.get("wrote", "")
+        pairs = zip(self.needs.targets, map(DirectWrite, letters))
+        return [pair for pair in pairs if pair[1] is not DirectWrite.NONE]
 
     @property
     def is_away(self) -> bool:

@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Callable, Sequence
 
 from cluster.contents.due_results import Delivery
+from commands.inputs.recipe import input_names
 from commands.inputs.version_sweeps import VersionSweeps
 from leoronic.inputs.tree import view_root
 from node.config.node_settings import Settings
@@ -24,7 +25,7 @@ from node.delivery.delivery import (
     DeliveryStatus,
 )
 from node.delivery.destination import DeliverySite
-from node.delivery.journal import Journal
+from node.delivery.journal import journal_of
 from node.futures import NEVER
 from node.links.services import Service
 from node.links.streams import Streams
@@ -41,8 +42,6 @@ from records.ways import may_write_outside, way_of
 if TYPE_CHECKING:
     from cluster.core import Core
     from commands.port.call import CallContext
-
-JOURNAL_NAME = "delivered.db"
 
 
 class FilesHost(Protocol):
@@ -85,7 +84,7 @@ class ResultDeliveries:
         self._owner = owner
         self._node_id = node_id
         self._core = core
-        self._journal = journal = Journal(os.path.join(owner.config.home, JOURNAL_NAME))
+        self._journal = journal = journal_of(owner.config.home)
         site = DeliverySite(
             journal, protected, owner.store.contents, KeptVersions(owner.config.home)
         )
@@ -202,6 +201,9 @@ class ResultDeliveries:
             is_mirror_barred=is_barred,
             is_untrusted=run.is_untrusted,
             may_write_outside=may_write_outside(run),
+            replaceable=[t.path for t in record.needs.targets if t.is_replaceable],
+            line=record.command,
+            named=_named_paths(record),
             has_others=traces.has_unfinished(
                 submitter.node if submitter else record.home.node
             ),
@@ -244,3 +246,8 @@ class ResultDeliveries:
     def _report(self, record: Record, run_key: str, outcome: DeliveryOutcome) -> None:
         status = Delivery[outcome.status.name]
         self._core().on_delivery(record.key, run_key, status, outcome.text)
+
+
+def _named_paths(record: Record) -> list[str]:
+    names = [".", *input_names(record.needs), *(t.path for t in record.needs.targets)]
+    return [os.path.join(record.home.directory, name) for name in names]

@@ -102,6 +102,13 @@ class NodeFiles:
     def _open_way(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
         way = self._way_for(runs, recorder)
         record = runs[0].record
+        has_targets = any(run.record.needs.targets for run in runs)
+        if has_targets and record.needs.file(DIRECTORY_NAME):
+            from node.delivery.journal import journal_of
+            from node.runs.direct_writes import DirectWrites
+
+            journal = journal_of(self._owner.config.home)
+            way = DirectWrites(way, self.views(), journal, runs)
         piece = record.needs.piece
         if piece is None:
             return way

@@ -49,7 +49,7 @@ LEASE_TOO_SHORT = "it may take longer than this borrowed node stays"
 # The fields of Needs that no rule reads as they are, or that differ within a job.
 _NOT_ASKED = (
     "conditions files keep_names retries results workspace own_failure submitter typed"
-    " race start data"
+    " race start data targets"
 )
 _asked = attrgetter(
     *(field for field in Needs._fields if field not in _NOT_ASKED.split()),

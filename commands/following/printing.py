@@ -9,7 +9,8 @@ If it does not, what was printed cannot be taken back, and the caller must be to
 
 As in a local loop that retries, each failed attempt is printed too, once and in order.
 
-An output that no node supplies is skipped, and noted for gaps.py to report.
+An output that no node supplies is made again (lost_outputs.py), or else it is skipped,
+and noted for gaps.py to report.
 """
 
 from __future__ import annotations
@@ -19,9 +20,10 @@ from typing import TYPE_CHECKING, Callable, Sequence, Tuple
 
 from cluster.scheduling.verdicts import QUICK_S
 from cluster.working.rival_runs import unwanted
-from commands.following import gaps
+from commands.following import gaps, lost_outputs
 from commands.following.gaps import OutputUnavailable
 from commands.following.lookup import title
+from commands.following.lost_outputs import ANSWER_S, current_writer
 from commands.following.task_list import TaskList
 from commands.port.bookmark import WaitPosition
 from commands.port.call import Call
@@ -55,7 +57,6 @@ STDERR_AS_DATA: Streams = (("err", "O"),)
 BOTH: Streams = (("out", "O"), ("err", "R"))
 OnStderr = Callable[[bytes], None]  # is shown each piece that is printed
 
-ANSWER_S = 5.0  # a working node sends a piece within this time, even at 26 kbit/s
 # A running task is asked for new output at intervals that double between these two.
 POLL_FIRST_S = 0.1
 POLL_MAX_S = 0.5
@@ -67,6 +68,7 @@ PAUSE_PER_ANSWER = 5
 SAME_ERRORS_S = 3.0
 COMPILING_S = 20.0  # how long a compiler's output is held back, unless it ends
 UNKNOWN_SIZE = -1
+SILENT_S = 20.0  # a node that has fallen silent is known to have left by then (D12)
 RETURN_S = 10.0  # a node that has restarted or lost its link is back within this time
 
 
@@ -132,8 +134,11 @@ class OutputPrinter:
         self.is_spoiled = False  # stdout has a replaced run's differing output
         self.missing: list[OutputUnavailable] = []  # the streams that were skipped
         self.is_patient = True  # whether to wait for a node that has just left
+        self.lost_with = ""  # the worker of a run that was undone while it was read
+        self._is_remade = False
         self._call = call
         self._streams = streams
+        self.may_remake = streams == BOTH  # Only `run` and `map` print both.
         self._on_stderr = on_stderr
         # The first attempt whose output is still to be printed.
         self._attempt = 1 if from_first_attempt else _attempt_of(record.telling_run())
@@ -266,6 +271,9 @@ class OutputPrinter:
         for which, kind in self._streams:
             progress = self._progress[which]
             piece = await self._read(record, which, progress.offset)
+            if self.lost_with:
+                self.is_caught_up = False
+                return True
             if piece is None:
                 continue
             data, size = piece
@@ -289,25 +297,55 @@ class OutputPrinter:
         """Like `read_piece`, but note an output that is missing, and return None."""
         call = self._call
         is_final = (which, "O") in self._streams and not call.caller.is_terminal(1)
+        if self.is_patient and self._is_undone(record):
+            return b"", UNKNOWN_SIZE
+        deadline = call.core.now + SILENT_S
         while not any(each.which == which for each in self.missing):
             try:
                 return await read_piece(
                     call, record, self._run_key, which, offset, is_final
                 )
             except OutputUnavailable as problem:
-                worker = record.runs[self._run_key].worker
-                left_at = call.core.members.missed.get(worker, -RETURN_S)
-                is_recent = call.core.now < left_at + RETURN_S
-                if self.is_patient and problem.cause.can_return and is_recent:
+                run = record.runs[self._run_key]
+                if problem.cause.can_return and self._awaits(run.worker, deadline):
                     await call.sleep(POLL_MAX_S)
+                elif self.is_patient and await self._runs_again(record, run):
+                    self.lost_with = run.worker
+                    self._is_remade = True
+                    break
                 else:
                     self.missing.append(problem)
         return None
 
+    def _awaits(self, worker: str, deadline: float) -> bool:
+        """Return whether a silent node may soon be back, or be known to have left."""
+        core = self._call.core
+        if worker in core.members.missed:
+            return self.is_patient and core.now < core.members.missed[worker] + RETURN_S
+        is_present = worker in core.members.present
+        return self.may_remake and is_present and core.now < deadline
+
+    def _is_undone(self, record: Record) -> bool:
+        run = record.runs.get(self._run_key)
+        return run is not None and run.phase is Phase.UNDONE
+
+    async def _runs_again(self, record: Record, run: Run) -> bool:
+        """Have a lost output made again; return whether that is under way."""
+        core = self._call.core
+        latest = core.queue.records.get(record.key)
+        if latest is None or self._is_undone(latest):
+            return latest is not None
+        is_lost = run.is_good and run.worker not in core.members.present
+        is_wanted = self.may_remake and is_lost
+        return is_wanted and await lost_outputs.undo(self._call, latest)
+
     def _begin_again(self, record: Record, which: str, kind: str) -> None:
         """Print a stream from its start, since it differs from what was printed."""
         self._progress[which] = _StreamPosition()
-        if kind == "O":
+        if kind == "O" and self._is_remade:  # No part of it may appear twice.
+            self._streams = [each for each in self._streams if each[0] != which]
+            self.is_spoiled = True
+        elif kind == "O":
             what = "runs again; its new output follows"
             if record.runs[self._run_key].is_sealed:
                 what = "was finished by a second copy, whose output follows"
@@ -421,7 +459,7 @@ async def read_piece(
     size, digest = content
     if offset >= size:
         return b"", size
-    worker = _current_writer(call.core, run)
+    worker = current_writer(call.core, run)
     piece = await _read_stored(
         call, Content(size, digest), worker or run.worker, offset
     )
@@ -437,18 +475,6 @@ async def read_piece(
         return answer["body"], size
     away = gaps.out_of_reach(run.detail.get("node", "its node"))
     raise OutputUnavailable(record, which, gaps.DROPPED if answer else away)
-
-
-def _current_writer(core: Core, run: Run) -> str:
-    """Return the writer that a run's node has now, or '' if it is not present."""
-    if run.worker in core.members.present:
-        return run.worker
-    for writer in core.members.present:
-        facts = core.members.facts_of(core.members.present[writer])
-        names = facts["name"], f"{facts['name']}@{facts['address']}"
-        if run.detail.get("node") in names:
-            return writer
-    return ""
 
 
 async def _read_stored(

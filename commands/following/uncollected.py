@@ -23,6 +23,12 @@ def is_uncollected(call: Call, label: str) -> bool:
     return first is not None and first.waits % 2 == 1
 
 
+def has_been_followed(call: Call, label: str) -> bool:
+    """Return whether a map has waited for a job, and a call has seen its end."""
+    first = _first_task(call, label)
+    return first is not None and first.waits > 0 and first.waits % 2 == 0
+
+
 def set_collected(call: Call, labels: Iterable[str], is_collected: bool) -> None:
     """Note that a call has seen the end of some jobs, or that a map waits for it."""
     for label in labels:

@@ -14,7 +14,7 @@ import time
 from contextlib import suppress
 from functools import partial
 from itertools import chain, islice
-from typing import Iterable, Iterator, Mapping, Sequence
+from typing import Collection, Iterable, Iterator, Mapping, Sequence
 
 from commands.bash import compilers, syntax
 from commands.bash.known_programs import looks_like_code
@@ -25,6 +25,7 @@ from commands.inputs import local_ties, own_logs, slurm_scripts, unkept_status
 from commands.inputs.copy_plan import CallFiles, Copying, CopyPlan, plan_copies
 from commands.inputs.directory_listing import with_index
 from commands.inputs.outside_paths import OutsidePaths
+from commands.inputs.outside_targets import TargetCollector
 from commands.inputs.outside_versions import (
     SpelledPaths,
     SpellingCollector,
@@ -53,6 +54,7 @@ from node.view.caller.indexing import VIEWLESS_ENTRIES_MAX, Claims
 from node.workspace.snapshot import Inputs, Snapshot
 from records.compat import NamedTuple
 from records.needs import File, Layer
+from records.targets import OutsideTarget, Sharing
 
 # A task with --after lists at most this many names to look for among the results of
 # earlier tasks. If it has more, it takes all those results.
@@ -142,6 +144,8 @@ class ChosenInputs(NamedTuple):
     spellings: SpelledPaths = SpelledPaths()  # if the request asked for versions
     copies: CopyPlan = CopyPlan()  # without the paths that are in place
     logs: Sequence[str] = ()  # the files to which the call's own output goes
+    targets: Sequence[Sequence[OutsideTarget]] = ()  # by row, if any row has some
+    outside_results: Collection[str] = ()  # the paths of those that are results
 
 
 def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
@@ -176,6 +180,7 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
     else:
         stored = _store(site, plan, shared, parts, request.may_split)
     yield from surveys
+    has_targets = request.shell is not None and not view_root(tree.top)
     yield ChosenInputs(
         roots=tree.roots,
         shared=stored.shared,
@@ -191,6 +196,7 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
         spellings=plan.spellings if request.wants_versions else SpelledPaths(),
         copies=stored.copies._replace(in_place=()),
         logs=own_logs.logs_of(request.shell_pid),
+        targets=plan.targets.finish(site.state, request.is_map) if has_targets else (),
     )
     yield from stored.later_batches
 
@@ -372,6 +378,15 @@ def parse_reply(fields: Json) -> ChosenInputs:
     reply = ChosenInputs(*fields)
     reply = reply._replace(spellings=SpelledPaths(*reply.spellings))
     reply = reply._replace(copies=CopyPlan(*reply.copies))
+    targets = [
+        tuple(
+            OutsideTarget(path, Sharing(sharing), is_old)
+            for path, sharing, is_old in row
+        )
+        for row in reply.targets
+    ]
+    results = {each.path for row in targets for each in row if each.is_result}
+    reply = reply._replace(targets=targets, outside_results=results)
     shared = _parse_part(reply.shared)
     parts = list(map(_parse_part, reply.parts))
     return reply._replace(shared=shared, parts=parts, inputs=parse_inputs(reply.inputs))
@@ -400,21 +415,23 @@ def _parse_part(fields: Json) -> InputPart:
 def existing_paths(site: WorkSite, request: Json) -> Json:
     """A remote function: map the paths that exist in a directory to their plain form.
 
-    If a time is given, only what has not changed since then counts. Otherwise absolute
-    paths count anywhere, since they may be results outside the directory.
+    If a time is given, only what has not changed since then counts. Otherwise those
+    outside the directory count too, and become absolute.
     """
     directory, paths, since = request
     existing = {}
     with suppress(OSError):
         tree = Tree(directory, site.is_protected)
         for path in paths:
-            if since is None and path.startswith("/") and os.path.lexists(path):
-                existing[path] = path
-            with suppress(Outside):
+            try:
                 location = tree.locate(path)
-                status = location.status
-                if status is None or not location.path:
-                    continue
+            except Outside:
+                full = os.path.join(tree.top, path)
+                if since is None and "\0" not in full and os.path.exists(full):
+                    existing[path] = os.path.realpath(full)
+                continue
+            status = location.status
+            if status is not None and location.path:
                 if not (since and is_touched_since(status, int(since * 1e9))):
                     existing[path] = location.path
     return existing
@@ -444,6 +461,7 @@ class _Plan:
         self._outside = OutsidePaths(tree, home, request.commands)
         self._spelled = SpellingCollector(tree, home)
         self.spellings = SpelledPaths()
+        self.targets = TargetCollector(self._spelled.outside_path)
         self._computes_names = False
         self._shared = FileChoice()
         self._shared_wanted: list[str] | None = []
@@ -620,6 +638,7 @@ class _Plan:
         for mentions in self._mentions_by_row():
             self._spelled.add_row(mentions.paths)
             part = self._part_for(mentions)
+            self.targets.add_row(mentions.paths, part.named)
             self.indexes.append(self.parts.setdefault(part, len(self.parts)))
 
     def _part_for(self, mentions: Mentions) -> InputPart:
@@ -654,6 +673,7 @@ class _Plan:
         self._note(mentions._replace(paths=fixed))
         self._spelled.add_shared(fixed)
         self._apply(self._shared, mentions._replace(paths=fixed))
+        self.targets.add_shared(fixed, self._shared.named)
         wanted = None if self._shared.runs_code else self._wanted(fixed)
         if wanted is None or self._shared_wanted is None:
             self._shared_wanted = None

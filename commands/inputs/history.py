@@ -139,10 +139,11 @@ def _load(
     except (BadManifest, OSError):
         return None, []
     outside = (e._replace(path="/" + e.path) for e in manifest.outside.values())
+    entries = [*manifest.entries.values(), *outside]
     versions = {
         entry.path: ABSENT if entry.kind is Kind.REMOVED else entry.version
-        for entry in (*manifest.entries.values(), *outside)
+        for entry in entries
         if entry.kind is not Kind.DIRECTORY
     }
-    given = (e for e in manifest.entries.values() if e.base and e.path in versions)
+    given = (e for e in entries if e.base and e.path in versions)
     return versions, [e.path for e in given if e.base != versions[e.path]]

@@ -74,6 +74,7 @@ class OutsideChange(NamedTuple):
     # does not tell that by this machine's clock.
     at: float | None
     is_during_job: bool  # It may have happened between an add and the end of its job.
+    is_result: bool = False  # A task of the job has left a result at that path.
 
 
 class SpellingCollector:
@@ -123,17 +124,23 @@ class SpellingCollector:
     def _spellings(self, mentions: Iterable[Mention]) -> tuple[str, ...]:
         return tuple(dict.fromkeys(filter(None, map(self._spelling, mentions))))
 
-    def _spelling(self, mention: Mention) -> str:
-        path = mention.path
-        may_lead_out = path.startswith(("/", "~/")) or ".." in path
-        if mention.is_output or not may_lead_out or "\0" in path:
+    def outside_path(self, word: str) -> str:
+        """Return the absolute path for a word that may name data outside, or ''."""
+        if not (word.startswith(("/", "~/")) or ".." in word) or "\0" in word:
             return ""
-        top = self._home if path.startswith("~/") else self._tree.top
-        path = path[2:] if path.startswith("~/") else path
-        full = os.path.normpath(os.path.join(top, path))
-        if places.is_within_any(full, self._tree.roots) or not self._may_be_input(full):
+        full = os.path.normpath(os.path.join(*self._anchored(word)))
+        is_inside = places.is_within_any(full, self._tree.roots)
+        return full if not is_inside and self._may_be_input(full) else ""
+
+    def _anchored(self, word: str) -> tuple[str, str]:
+        return (self._home, word[2:]) if word[:2] == "~/" else (self._tree.top, word)
+
+    def _spelling(self, mention: Mention) -> str:
+        full = "" if mention.is_output else self.outside_path(mention.path)
+        if not full:
             return ""
         if mention.is_pattern:
+            top, path = self._anchored(mention.path)
             return os.path.normpath(os.path.join(glob.escape(top), path))
         is_mere_folder = mention.extent is not Extent.WHOLE and os.path.isdir(full)
         return "" if is_mere_folder else glob.escape(full)
@@ -243,9 +250,10 @@ def changed_outside(site: WorkSite, request: Json) -> Json:
     """A remote function: return the changes since some adds, each by spelling.
 
     Each add comes with whether its tasks have ended, and the latest is first. The
-    job's `own` files are left out. The spellings with too many files follow.
+    job's `own` files are left out, and so is the removal of those that it has
+    `written`. The spellings with too many files follow.
     """
-    spellings, adds, own = request
+    spellings, adds, own, written = request
     ignored = set(own)
     looks = _Looks(site.state)
     changes = []
@@ -259,7 +267,8 @@ def changed_outside(site: WorkSite, request: Json) -> Json:
         found: dict[str, list[OutsideChange]] = {}
         for spelling, files in now.items():
             for path, fate in _changes(first.get(spelling), files, listed_us):
-                if ignored and os.path.realpath(path) in ignored:
+                real = os.path.realpath(path) if ignored or written else path
+                if real in ignored or (fate is ChangeKind.REMOVED and real in written):
                     continue
                 status = _changed_status(path, files.get(path), fate, listed_us)
                 last = final.get(spelling) if has_ended else None
@@ -270,7 +279,9 @@ def changed_outside(site: WorkSite, request: Json) -> Json:
                     fate = ChangeKind.LATE
                 is_exact = status is not None and file_status.has_exact_times(status)
                 at = status.st_ctime if status and is_exact else None
-                change = OutsideChange(path, fate, at, path in by_jobs)
+                is_in_own = not ignored.isdisjoint(places.descent(real))
+                is_result = written.get(real, is_in_own)
+                change = OutsideChange(path, fate, at, path in by_jobs, is_result)
                 found.setdefault(spelling, []).append(change)
         changes.append(found)
     return changes, looks.cut_short

@@ -13,6 +13,8 @@ from contextlib import suppress
 from commands.port.remote_work import Json, WorkSite
 from leoronic.inputs.file_status import stamp_of
 from node.contents.content_store import digest_of_all, pieces_of
+from node.contents.filesystem import status_of
+from node.delivery.journal import journal_of
 from node.errors import FileChanged
 from node.workspace.inputs_in_place import reference_in_place
 from records.digests import is_in_place, unsalted
@@ -24,6 +26,10 @@ def has_version(site: WorkSite, request: Json) -> Json:
     with suppress(OSError):
         full = os.path.join(os.path.realpath(directory), path)
         status = os.stat(full)
+        journal = journal_of(site.state)
+        row = journal.at(path) if path.startswith("/") else None
+        if row is not None and journal.is_outside_result(path):
+            return row.version == version
         if not is_in_place(version):
             return _has_hash(site, full, status, version)
         now = reference_in_place(site.lasting_id, full, stamp_of(status))
@@ -61,3 +67,14 @@ def first_changed(site: WorkSite, files: Json) -> Json:
             except FileNotFoundError:
                 return name
     return ""
+
+
+def absent_paths(site: WorkSite, request: Json) -> Json:
+    """Return those of some paths, from a directory, that certainly have no entry."""
+    directory, paths = request
+    absent = []
+    for path in paths:
+        with suppress(OSError):
+            if status_of(os.path.join(directory, path)) is None:
+                absent.append(path)
+    return absent

@@ -33,6 +33,7 @@ from records.compat import NamedTuple
 from records.needs import PROFILE_NAMES, File, LargeData, Needs, Workspace
 from records.record import NewTask
 from records.submitter import NODE, Submitter
+from records.targets import OutsideTarget
 from records.ways import asks_for_nodes_programs
 
 TEMPLATE_CHARS_MAX = 1000  # of a map's command, as it is kept for display
@@ -218,6 +219,8 @@ class Builder:
                 needs = needs._replace(typed=self._typed.pop(row))
             if self._values.pieces:
                 needs = _with_piece(needs, self._values.pieces[row])
+            if reply.targets:
+                needs = _with_targets(needs, reply.targets[row])
             value = self._values.shown(row)
             tasks.append(NewTask(command, needs, home=model.home, value=value))
             if row == 0 and self._values.fields is not None:
@@ -415,6 +418,16 @@ def _with_piece(needs: Needs, piece: File) -> Needs:
     )
 
 
+def _with_targets(needs: Needs, targets: Sequence[OutsideTarget]) -> Needs:
+    """Leave them out if the record would be too large; a task runs without them."""
+    fuller = needs._replace(targets=tuple(targets))
+    try:
+        fields.check_needs(fuller)
+    except UsageError:
+        return needs
+    return fuller
+
+
 def with_ties_of_build(
     call: Call, command: str, needs: Needs, submitter: Submitter, survey: Survey
 ) -> Submitter:
@@ -461,5 +474,9 @@ def with_inputs(needs: Needs, recipe: Recipe, reply: ChosenInputs, index: int) -
     needs = needs._replace(
         files=(*stored.files, *files), workspace=workspace, data=data
     )
+    if needs.targets:  # It is a retry.
+        results = reply.outside_results
+        targets = (t._replace(is_result=t.path in results) for t in needs.targets)
+        needs = needs._replace(targets=tuple(targets))
     fields.check_needs(needs)
     return needs

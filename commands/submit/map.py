@@ -77,6 +77,10 @@ async def map_(call: Call) -> int:
             built.rest.close()
 
 
+def _resumes(options: Options) -> bool:
+    return "--resume" in options or "--remake" in options
+
+
 def _check_halt(call: Call, options: Options, count: int) -> None:
     """Refuse --halt for more tasks than the queue remembers.
 
@@ -93,7 +97,7 @@ async def _earlier_tasks(
     call: Call, options: Options, prefix: str, home: str
 ) -> EarlierTasks:
     """Return the tasks of earlier maps that this one may continue."""
-    resumes = "--resume" in options
+    resumes = _resumes(options)
     if not resumes and ("--no-wait" in options or "--dry-run" in options):
         return EarlierTasks(lookup.listing(call))
     name = options.name or prefix
@@ -113,9 +117,8 @@ async def _build(
     built = await building.build(call, options, sweep, bool(earlier.tasks), may_split)
     if not earlier.tasks:
         return sweep, built, Continuation(earlier.tasks, {}, {})
-    first = await resuming.continue_from(
-        call, earlier, built, sweep, reruns_missing="--resume" not in options
-    )
+    reruns_missing = "--remake" in options or "--resume" not in options
+    first = await resuming.continue_from(call, earlier, built, sweep, reruns_missing)
     if not first.surplus:
         return sweep, built, first
     rows = (
@@ -137,7 +140,7 @@ async def _choose_job(
 
     Return how its rows relate to the earlier tasks, and the label for new tasks.
     """
-    resumes = "--resume" in options
+    resumes = _resumes(options)
     afresh = Continuation(lookup.listing(call), {}, {}, jobs=continuation.jobs)
     for job in map(Label, continuation.stale):
         call.err(
@@ -145,7 +148,7 @@ async def _choose_job(
             f"For the earlier output, see: leoronic_get_output {job.name}"
         )
     uncollected.set_collected(call, continuation.stale, True)
-    _explain_conversions(call, continuation)
+    _explain_conversions(call, continuation, options)
     _warn_of_outdated(call, continuation.outdated)
     if continuation.reused or (resumes and continuation.replaced):
         label = continuation.earlier[0].label
@@ -197,7 +200,7 @@ async def _run_job(
             call.line(name)
         return 1 if _spoiled(continuation) else 0
     # Earlier successes are silent when resuming. Attaching prints the whole output.
-    records = _in_order(call, count, continuation, added, "--resume" in options)
+    records = _in_order(call, count, continuation, added, _resumes(options))
     keys = [record.key for record in added]
     keys += [earlier.keys[index] for index in (*reused.values(), *replaced.values())]
     job = added[0].label if added else Label(label)
@@ -324,20 +327,24 @@ def _spoiled(continuation: Continuation) -> list[str]:
     return [p for p, i in continuation.converted.items() if head(i)[2] is State.FAILED]
 
 
-def _explain_conversions(call: Call, continuation: Continuation) -> None:
+def _explain_conversions(
+    call: Call, continuation: Continuation, options: Options
+) -> None:
     """Tell the user which files the line is not run on a second time."""
     spoiled = _spoiled(continuation)
     whole = sorted(continuation.converted.keys() - spoiled)
     if whole:
+        given = [each for each in ("--resume", "--remake") if each in options]
         call.err(
             f"this line has already replaced {listed(whole, 3)}, and does not run on "
-            "its own results. For that, repeat it after its end, without --resume"
+            "its own results. For that, repeat it after its end, without "
+            + (" and ".join(given) or "--resume")
         )
     for path in spoiled[: causes.CAUSES_SHOWN]:
         record = continuation.earlier[continuation.converted[path]]
-        backup = (
-            "your own backup" if path[0] == "/" else backup_in(record.brought, path)
-        )
+        backup = backup_in(record.brought, path)
+        if path[0] == "/" and backup not in record.brought:  # It was written directly.
+            backup = "your own backup"
         call.err(
             f"{path} is the partial result of a failed task, so it is not run again. "
             f"Restore it from {backup}, also before a retry"
@@ -350,7 +357,7 @@ def _explain_continuation(
     call: Call, name: str, continuation: Continuation, options: Options
 ) -> None:
     """Tell the user which earlier tasks the map attaches to or skips."""
-    resumes = "--resume" in options
+    resumes = _resumes(options)
     unit = "task" if "--max-args" in options or "--pipepart" in options else "value"
     reused = continuation.reused.values()
     states = [continuation.earlier.head(index)[2] for index in reused]
@@ -369,8 +376,22 @@ def _explain_continuation(
         why = f"{path} changed" if path else "an option, variable or input may differ"
         count = counted(len(continuation.repeated), unit)
         call.err(f"running {count} again, because {why}")
+    _explain_missing(call, continuation)
+
+
+def _explain_missing(call: Call, continuation: Continuation) -> None:
+    """Name the earlier results that are gone, and say what becomes of them."""
+    if continuation.remade:
+        call.err(f"making again what is missing: {listed(continuation.remade, 3)}")
     if continuation.missing:
+        them = "them" if continuation.missing[1:] else "it"
+        call.err(f"{_gone(continuation.missing)}. To make {them} again, add: --remake")
+    if continuation.irreplaceable:
         call.err(
-            f"the earlier results {listed(continuation.missing, 3)} are no longer "
-            f"here. To fetch them again: leoronic_get {name}"
+            f"{_gone(continuation.irreplaceable)}. A value whose file was replaced "
+            "runs again only if you restore that file"
         )
+
+
+def _gone(names: Sequence[str]) -> str:
+    return f"{listed(names, 3)} {'are' if names[1:] else 'is'} no longer here"

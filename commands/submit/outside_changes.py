@@ -1,10 +1,11 @@
 """Whether a file outside the directory has changed since an earlier task used it.
 
 A line may name its outputs and logs just like its inputs, and on the caller's machine
-or a shared mount nothing sees which of them a task writes. So a change is the user's if
-it was made while no task of the job ran. Any other is named, unless it is plainly an
-output. Only the times of runs at home are compared with those of files (D4); a run
-elsewhere may have been at any time between its add and the end of its job.
+or a shared mount nothing sees who writes them. A task's own target that appeared during
+its run is its result. Any other change is the user's if it was made while no task of
+the job ran. The rest are named, unless they are plainly outputs. Only the times of runs
+at home are compared with those of files (D4); a run elsewhere may have been at any time
+between its add and the end of its job.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from commands.port.call import Call
 from commands.port.wording import listed
 from leoronic.inputs.file_status import TICK_S
 from records.record import LIVING, UNFINISHED, Detail, Record, State
+from records.targets import DirectWrite, Sharing
 from records.ways import Way, way_of
 
 NAMES_SHOWN = 3
@@ -54,6 +56,9 @@ class OutsideChanges:
         # By the time of an add, and then by spelling.
         self._changes: dict[int, Mapping[str, Sequence[OutsideChange]]] = {}
         self._shared: dict[int, OutsideChange | None] = {}  # the latest that counts
+        self.created: set[str] = set()  # directly, each by the one task that names it
+        # The other direct writes, each with whether it is surely a result.
+        self._written: dict[str, bool] = {}
         self._doubtful: dict[str, None] = {}
         self._new_for_code: dict[str, None] = {}
         self._unchecked: list[str] = []
@@ -62,6 +67,12 @@ class OutsideChanges:
         """Take in an earlier task."""
         if not self._distinct:
             return
+        for target, write in record.direct_writes():
+            is_new = write is DirectWrite.CREATED
+            if is_new and target.sharing is Sharing.OWN:
+                self.created.add(target.path)
+            elif target.sharing is not Sharing.COMMON:
+                self._written[target.path] = is_new or target.is_result
         add = listed_us(record)
         has_ended = record.state not in UNFINISHED
         self._has_ended[add] = self._has_ended.get(add, True) and has_ended
@@ -89,7 +100,7 @@ class OutsideChanges:
             call,
             call.ghost,
             changed_outside,
-            [self._distinct, adds, [*delivered, *logs]],
+            [self._distinct, adds, [*delivered, *self.created, *logs], self._written],
         )
         for (add, _), answer in zip(adds, answers):
             self._changes[add] = {
@@ -181,6 +192,8 @@ class OutsideChanges:
                 return True
         if change.fate is ChangeKind.REWRITTEN and not may_be_own:
             return True
+        if change.is_result:
+            return False
         # As after `cp -t ../out {}` or `gzip ../in/{}`. No task writes to a pattern.
         is_plain = _stem(change.path) in self._file_stems
         is_plain &= f"{glob.escape(change.path)}/".startswith(spelling + "/")
@@ -191,7 +204,7 @@ class OutsideChanges:
     def report(self) -> None:
         """After values were skipped, tell the user what could not be decided."""
         err = self._call.err
-        advice = "map again without --resume"
+        advice = "map again without --resume or --remake"
         if self._doubtful:
             err(
                 f"{self.shown([*self._doubtful])} changed while the earlier tasks "
@@ -211,9 +224,12 @@ class OutsideChanges:
 
     def shown(self, paths: Sequence[str]) -> str:
         """Return some absolute paths as a message lists them."""
-        pairs = ((path, os.path.relpath(path, self._call.cwd)) for path in paths)
-        names = [full if near.startswith("../../../") else near for full, near in pairs]
-        return listed(names, NAMES_SHOWN)
+        return listed(list(map(self.name_of, paths)), NAMES_SHOWN)
+
+    def name_of(self, path: str) -> str:
+        """Return a path as a message names it."""
+        near = os.path.relpath(path, self._call.cwd) if path[0] == "/" else path
+        return path if near.startswith("../../../") else near
 
 
 def _detail_of(record: Record) -> Detail:

@@ -69,7 +69,7 @@ class ReplacedValues:
             )
 
     def paths_of(self, values: Iterable[str]) -> set[str]:
-        """Return the paths in the directory that some values may name."""
+        """Return the paths that some values may name, as results list them."""
         paths: set[str] = set()
         for value in filter(None, values):
             full = os.path.join(self._call.cwd, value)

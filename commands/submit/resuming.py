@@ -1,10 +1,11 @@
-"""Continuing an earlier map: on request (--resume), or after it was interrupted.
+"""Continuing an earlier map: with --resume or --remake, or after an interruption.
 
 An earlier task stands in for a new one if it has the same command, value and inputs,
 and has succeeded or is still in the queue. The job's own results do not count as
 changed inputs, although by now they are here and the command may name them, and nor
 does the map's own log. A value whose file is a result of this line is never run again
-(replaced_values.py).
+(replaced_values.py). Any other runs again if its results are missing, except with
+--resume, since scripts move results away.
 """
 
 from __future__ import annotations
@@ -16,15 +17,15 @@ from contextlib import contextmanager
 from typing import Collection, Iterator, Mapping, Sequence
 
 from commands.adding import enqueue
-from commands.following import lookup, uncollected
+from commands.following import lookup, lost_outputs, reasons, uncollected
 from commands.following.task_list import TaskList
-from commands.inputs.choosing import existing_paths
 from commands.inputs.directory_listing import changed_since_fetched
 from commands.inputs.history import ABSENT, History
 from commands.inputs.recipe import recipe_of, values_of
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.submit.building import BuiltTasks
+from commands.submit.missing_results import missing_among, results_of
 from commands.submit.outside_changes import OutsideChanges
 from commands.submit.replaced_values import ReplacedValues
 from commands.submit.values import Values
@@ -32,7 +33,15 @@ from leoronic.task_options import OUTCOME, TASK_OPTIONS
 from records.compat import NamedTuple
 from records.digests import is_in_place, unsalted
 from records.needs import LargeData, Needs, StartTime, Workspace
-from records.record import UNFINISHED, Label, NewTask, Record, State
+from records.record import (
+    NO_CONTENT,
+    SMALL_BYTES,
+    UNFINISHED,
+    Label,
+    NewTask,
+    Record,
+    State,
+)
 from records.submitter import Submitter
 from records.ways import Way, way_of
 
@@ -57,7 +66,11 @@ class Continuation(NamedTuple):
     # Both map the index of a row to one of `earlier`.
     reused: dict[int, int]
     replaced: dict[int, int]  # finished tasks whose next try the new one is
-    missing: Sequence[str] = ()  # results of reused tasks that are not here any more
+    # The results that are gone, as messages name them: of the tasks that run again for
+    # that, of those that --remake would run, and of those that must not run again.
+    remade: Sequence[str] = ()
+    missing: Sequence[str] = ()
+    irreplaceable: Sequence[str] = ()
     outdated: Sequence[Record] = ()  # unfinished, but with other inputs or options
     # Files that are results of their values' tasks, with the indexes of those.
     converted: Mapping[str, int] = {}
@@ -148,15 +161,14 @@ async def continue_from(
         await call.checkpoint()
     if rows.reused and not rows.surplus:
         comparison.outside.report()
-    missing = await _missing(call, rows.results)
-    for row in missing.keys() - rows.protected if reruns_missing else ():
-        rows.replaced[row] = rows.reused.pop(row)
-        del missing[row]
+    await rows.decide_on_missing(call, reruns_missing)
     return Continuation(
         earlier=earlier,
         reused=rows.reused,
         replaced=rows.replaced,
-        missing=[path for each in missing.values() for path in each],
+        remade=list(rows.remade),
+        missing=list(rows.missing),
+        irreplaceable=[p for p in rows.irreplaceable if p not in rows.remade],
         outdated=outdated + rows.outdated,
         converted=rows.converted,
         surplus=rows.surplus,
@@ -180,7 +192,11 @@ class _Rows:
         self.repeated: list[str] = []
         self.jobs: set[str] = set()
         self.protected: set[int] = set()  # the rows with converted files
-        self.results: dict[int, list[str]] = {}  # by row: what has been delivered
+        self.results: dict[int, list[str]] = {}  # by row: the files that it has left
+        self.remade: dict[str, None] = {}
+        self.missing: dict[str, None] = {}
+        self.irreplaceable: dict[str, None] = {}
+        self._large_outputs: list[int] = []  # the rows that have one
         self._earlier = earlier
         self._comparison = comparison
         self._values = values
@@ -201,7 +217,12 @@ class _Rows:
             return
         if change is None:
             self.reused[row] = index
-            paths = await self._comparison.delivered_paths(record)
+            is_done = record.state is State.DONE
+            paths = (
+                await results_of(self._comparison.history, record) if is_done else []
+            )
+            if reasons.detail(record).get("out", NO_CONTENT).size > SMALL_BYTES:
+                self._large_outputs.append(row)
             if paths:
                 self.results[row] = paths
         elif record.state in UNFINISHED:
@@ -210,6 +231,30 @@ class _Rows:
             self.replaced[row] = index
             self.repeated += [change] if record.state is State.DONE else []
         self.jobs.add(record.label)
+
+    async def decide_on_missing(self, call: Call, reruns: bool) -> None:
+        """After the last `decide`: deal with the results and outputs that are gone."""
+        for row, paths in (await missing_among(call, self.results)).items():
+            names = [self._comparison.outside.name_of(path) for path in paths]
+            self._on_missing(row, names, reruns)
+            await call.checkpoint()
+        for row in filter(self.reused.__contains__, self._large_outputs):
+            record = self._earlier[self.reused[row]]
+            if await lost_outputs.has_lost_output(call, record):
+                if await lost_outputs.may_repeat(call, record):
+                    is_printed = uncollected.has_been_followed(call, record.label)
+                    is_due = reruns or not is_printed
+                    self._on_missing(row, [f"the output of task {row + 1}"], is_due)
+            await call.checkpoint()
+
+    def _on_missing(self, row: int, names: Sequence[str], reruns: bool) -> None:
+        if row in self.protected:
+            self.irreplaceable.update(dict.fromkeys(names))
+        elif reruns:
+            self.replaced[row] = self.reused.pop(row)
+            self.remade.update(dict.fromkeys(names))
+        else:
+            self.missing.update(dict.fromkeys(names))
 
     async def _converter(
         self, task: NewTask, row: int, index: int | None, is_same: bool
@@ -308,17 +353,6 @@ class _Lines:
         return index if _line_of(earlier[index]) == _line_of(task) else None
 
 
-async def _missing(call: Call, results: dict[int, list[str]]) -> dict[int, list[str]]:
-    """Return, by row, those of some delivered results that have been removed since."""
-    paths = list({path for paths in results.values() for path in paths})
-    if not paths:
-        return {}
-    request = [call.cwd, paths, None]
-    here = await remote_work.run_on(call, call.ghost, existing_paths, request)
-    gone = {row: [p for p in each if p not in here] for row, each in results.items()}
-    return {row: each for row, each in gone.items() if each}
-
-
 async def new_tasks(
     call: Call, tasks: list[NewTask], continuation: Continuation, label: str
 ) -> list[NewTask]:
@@ -347,7 +381,7 @@ class _Comparison:
         self._rows = values.rows
         self._call = call
         self._versions = built.reply.versions
-        self._history = History(call, call.ghost, built.reply)
+        self.history = History(call, call.ghost, built.reply)
         self._sources = set(values.sources)
         self._values = {os.path.normpath(v) for row in values.rows for v in row}
         self._produced: dict[str, list[str]] = defaultdict(list)  # versions, by path
@@ -357,7 +391,7 @@ class _Comparison:
         self._roots = built.reply.roots
         self._indexes = built.reply.indexes
         self.outside = OutsideChanges(call, built.reply, values.rows)
-        self.replaced = ReplacedValues(call, earlier, values, self._history)
+        self.replaced = ReplacedValues(call, earlier, values, self.history)
 
     async def note(self, record: Record, index: int) -> None:
         """Take in an earlier task."""
@@ -366,7 +400,7 @@ class _Comparison:
         self._logs.update(recipe.logs if recipe else ())
         self.outside.note(record)
         await self.replaced.note(record, index)
-        for path, version in (await self._history.results(record) or {}).items():
+        for path, version in (await self.history.results(record) or {}).items():
             self._produced[path].append(version)
 
     async def look(self) -> None:
@@ -376,7 +410,8 @@ class _Comparison:
         changed = await remote_work.run_on(
             call, call.ghost, changed_since_fetched, jobs
         )
-        own = {f"{root}/{path}" for path in self._produced for root in self._roots}
+        own = {os.path.join(root, p) for p in self._produced for root in self._roots}
+        own |= self.outside.created
         self._logs = self._unnamed_logs()
         self._fetched = {job: set(changed[job]) - own - self._logs for job in jobs}
         await self.outside.look([p for p in self._produced if p[0] == "/"], self._logs)
@@ -421,7 +456,7 @@ class _Comparison:
         if len(self._rows[row]) == 1:
             return False
         paths = self.replaced.paths_of(self._rows[row]).difference(besides)
-        changes = await self._history.changes(record, self._indexes[row]) or ()
+        changes = await self.history.changes(record, self._indexes[row]) or ()
         edit = self.outside.edit_for(record, row)
         if not paths.isdisjoint(self.replaced.paths_of([edit])):
             return True
@@ -441,16 +476,27 @@ class _Comparison:
             return ""
         edit = self.outside.edit_for(record, row) if record.state is State.DONE else ""
         edit = edit or next(iter(self._fetched[record.label]), "")
+        edit = edit or await self._edit_of_replaced(record)
         if edit:
             return self.outside.shown([edit])
         undone = await self.replaced.undone(index, self._rows[row])
         if undone or record.needs.files == task.needs.files:
             return undone or None
-        changes = await self._history.changes(record, self._indexes[row])
+        changes = await self.history.changes(record, self._indexes[row])
         for path in changes or ():
             if not await self._is_expected(path):
                 return path
         return "" if changes is None else None
+
+    async def _edit_of_replaced(self, record: Record) -> str:
+        """Return a file outside that a task has replaced, if it has changed since."""
+        replaced = await self.history.replaced(record) if record.brought else {}
+        for path, version in replaced.items():
+            if path[0] == "/" and version != ABSENT:
+                if not await self.history.is_on_disk(path, version):
+                    if not await missing_among(self._call, {0: [path]}):
+                        return path
+        return ""
 
     async def _is_expected(self, path: str) -> bool:
         """Return whether an input differs only because of the map itself."""
@@ -461,14 +507,10 @@ class _Comparison:
         if any(f"{root}/{path}" in self._logs for root in self._roots):
             return True
         for each in produced if is_in_place(version) else ():
-            if await self._history.is_current(path, each):
+            if await self.history.is_current(path, each):
                 return True
-        return version == ABSENT and path in self._values  # It has become a value.
-
-    async def delivered_paths(self, record: Record) -> list[str]:
-        """Return the files that a task has placed at home."""
-        versions = await self._history.results(record) if record.brought else None
-        return [path for path, each in (versions or {}).items() if each != ABSENT]
+        # A result has been moved away, or a file has become a value.
+        return version == ABSENT and (bool(produced) or path in self._values)
 
 
 def _without_inputs(needs: Needs) -> Needs:
@@ -478,7 +520,7 @@ def _without_inputs(needs: Needs) -> Needs:
     )
     start = StartTime(needs.start.text) if needs.start else None
     needs = needs._replace(typed="", merges_output=False, start=start, data=LargeData())
-    needs = needs._replace(halt=bool(needs.halt))
+    needs = needs._replace(halt=bool(needs.halt), targets=())
     return needs._replace(files=(), workspace=kept, submitter=_lasting(needs.submitter))
 
 

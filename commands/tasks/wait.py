@@ -4,7 +4,14 @@ from __future__ import annotations
 
 from typing import Callable, Sequence
 
-from commands.following import causes, lookup, printing, reasons, uncollected
+from commands.following import (
+    causes,
+    lookup,
+    lost_outputs,
+    printing,
+    reasons,
+    uncollected,
+)
 from commands.following.collisions import Collisions
 from commands.following.gaps import Gaps
 from commands.following.lookup import is_awaited, title
@@ -259,6 +266,7 @@ async def _follow(
     printer = printing.continued(call, remaining, streams, start)
     call.bookmark.place = lambda: _position(remaining, failures, notes, printer)
     is_batching = False
+    lost_workers: set[str] = set()
     while remaining:
         notes.summary.watch()
         version = core.queue.version
@@ -269,6 +277,9 @@ async def _follow(
         if notes.has_same_errors(record):
             printer.skip_errors()
         has_printed = await printer.print_more(record)
+        if printer.lost_with:
+            await _follow_remade(call, remaining, printer, lost_workers)
+            continue
         is_unchanged = version == core.queue.version
         is_all_printed = printer.is_complete or (is_unchanged and not has_printed)
         if is_finished and is_all_printed and not is_awaited(core, record):
@@ -296,6 +307,25 @@ async def _follow(
             await call.wait_for_change(min(until, progress.due_at, poll_at))
     call.bookmark.place = None
     return failures
+
+
+async def _follow_remade(
+    call: Call, remaining: TaskList, printer: OutputPrinter, known: set[str]
+) -> None:
+    """Go on after the next task's output was lost. `known`: the workers so far."""
+    worker = printer.lost_with
+    printer.lost_with = ""
+    records = call.core.queue.records
+    record = records.get(remaining.keys[-1], remaining[-1])
+    remaining.drop_last()  # It may be a copy that stays finished.
+    remaining.append(record)
+    if printer.may_remake and worker not in known:
+        known.add(worker)
+        run = next(run for run in record.runs.values() if run.worker == worker)
+        node = run.detail.get("node", "a machine")
+        call.err(f"{node} is gone with some output, so those tasks run again")
+        others = filter(None, map(records.get, reversed(remaining.keys)))
+        await lost_outputs.undo_all_of(call, worker, others)
 
 
 def _position(

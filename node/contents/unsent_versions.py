@@ -39,6 +39,11 @@ def served_version(stamp: Stamp, seen: SeenBytes) -> str:
     return PREFIX + " ".join([*map(str, stamp), seen.encode(SPANS_MAX)])
 
 
+def is_unread(version: str) -> bool:
+    """Return whether a version shows that its view has served none of the file."""
+    return version.startswith(PREFIX) and len(version.split()) <= 1 + len(Stamp._fields)
+
+
 def has_unsent_version(version: str, path: str, status: os.stat_result) -> bool:
     """Return whether a file is known to be as a task saw it. Raises OSError."""
     if version.startswith(PREFIX):

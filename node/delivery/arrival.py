@@ -85,12 +85,20 @@ class Arrival:
         """Return whether the result may change a file that exists.
 
         Outside the task's directory, the file must have been delivered by a try of this
-        task, or by a task that it ran after.
+        task, or by a task that it ran after; or it is an unchanged result that the
+        task's record lists.
         """
         if not self.is_outside:
             return True
-        row = self.delivery_at(full, status)
         origin = self.origin
+        journal = self.site.journal
+        if full in origin.replaceable and journal.is_outside_result(full):
+            row = journal.at(full)
+            # A run at home leaves no row. An interrupted delivery leaves the new one.
+            if row is None or row.run == origin.run:
+                return True
+            return row.version == version_at(full, status)
+        row = self.delivery_at(full, status)
         return row is not None and (row.task == origin.task or row.task in origin.after)
 
     def delivery_at(self, full: str, status: os.stat_result) -> Delivered | None:
@@ -103,15 +111,17 @@ class Arrival:
         self.placed.add(full)
         self.changed_folders.add(os.path.dirname(full))
         entry = self._expected.pop(full, None)
-        if entry is not None:
+        if entry is not None and self.is_outside:
+            with suppress(OSError):
+                self.site.journal.note_outside_result(full, os.lstat(full), True)
+        if entry is not None and entry.size:
             with suppress(OSError):
                 time_ns = os.lstat(full).st_mtime_ns if entry.is_large else 0
                 self.files[entry.path] = DeliveredFile(entry, full, time_ns)
 
     def expect(self, entry: Entry, full: str) -> None:
         """Note which entry the next `note_placed` of a path is about."""
-        if entry.size:
-            self._expected[full] = entry
+        self._expected[full] = entry
 
     def writers(self, full: str, status: os.stat_result) -> list[Writer]:
         """Return who would go on writing to a file after it has lost its name."""

@@ -2,6 +2,7 @@
 
 the file at home                                  what happens
 ------------------------------------------------  -------------------------------
+equal, and the result is a copy of an input       it stays (copied_inputs.py)
 changed since the task was added                  it stays; the result is NAME.1
 another result of the same job                    the same, except along --after
 the leftover of a task that failed                replaced
@@ -51,6 +52,9 @@ class Origin(NamedTuple):
     spent: Sequence[str] = ()  # the digests of its inputs that no unfinished task needs
     is_needed: bool = True  # Other tasks need a part of the result from the store.
     is_mirror_barred: bool = False  # --mirror was given, but a removal is a problem.
+    replaceable: Sequence[str] = ()  # earlier results outside; see records/targets.py
+    line: str = ""  # its command
+    named: Sequence[str] = ()  # its directory and the paths in its line, all absolute
 
 
 class Occupant(NamedTuple):

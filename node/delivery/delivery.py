@@ -34,6 +34,7 @@ from node.delivery import single_copies
 from node.delivery.conflicts import Origin
 from node.delivery.destination import DeliverySite
 from node.delivery.directory_thread import DirectoryThread, Steps
+from node.delivery.journal import OUTSIDE
 from node.delivery.outside import gathered, outside_notes, permitted_part
 from node.delivery.placing import ResultPlacement
 from node.delivery.staging import ContentUnavailable, Pieces, Staging, prefix_of
@@ -312,7 +313,7 @@ class Deliveries:
         is_entitled = origin.may_write_outside and not manifest.is_confined
         rules = self._rules(request) if is_entitled else None
         part = permitted_part(manifest, root, rules, self._site.protected)
-        origin = origin._replace(run=origin.run + " outside")
+        origin = origin._replace(run=origin.run + OUTSIDE)
         placement = ResultPlacement(
             self._site, root, part, origin, overwrite=True, is_outside=True
         )

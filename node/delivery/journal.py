@@ -3,6 +3,9 @@
 It lets a later result replace an earlier one without a backup, tells tasks' results
 apart from the user's edits, and makes an interrupted delivery safe to repeat.
 
+It also has the status of each result outside its task's directory, including those that
+a run on this machine has written directly. Only these may be replaced there.
+
 A row is believed only while the file still has the row's version. Losing the journal
 destroys nothing: more files count as the user's, and those are never overwritten
 without a backup. For that reason its errors are not passed on, and it is not synced.
@@ -12,13 +15,17 @@ from __future__ import annotations
 
 import os
 import sqlite3
+import stat
 import threading
 from contextlib import suppress
 from enum import Enum
 from typing import Callable, Sequence, TypeVar, cast
 
+from leoronic.inputs import file_status
 from records.compat import NamedTuple
 
+JOURNAL_NAME = "delivered.db"
+OUTSIDE = " outside"  # ends the name of a run in the rows for such results
 ROWS_MAX = 200_000  # about 60 MB; the oldest are forgotten
 PRUNE_EVERY = 1000  # rows
 
@@ -31,13 +38,16 @@ SETUP = """
         number INTEGER PRIMARY KEY, path BLOB UNIQUE, entry BLOB, note BLOB,
         version, size, provenance, run, task, task_order, job, time_ns);
     CREATE INDEX IF NOT EXISTS by_run ON delivered (run);
+    CREATE TABLE IF NOT EXISTS outside (
+        number INTEGER PRIMARY KEY, path BLOB UNIQUE,
+        size, modified_ns, changed_ns, inode);
     CREATE TABLE IF NOT EXISTS withheld (root BLOB, task, UNIQUE (root, task));
     CREATE TABLE IF NOT EXISTS staging (
         directory BLOB, prefix, folder BLOB, process,
         PRIMARY KEY (directory, prefix, folder)) WITHOUT ROWID;
 """
 INSERT = "REPLACE INTO delivered VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
-PRUNE = "DELETE FROM delivered WHERE number <= (SELECT max(number) FROM delivered) - ?"
+PRUNE = "DELETE FROM {0} WHERE number <= (SELECT max(number) FROM {0}) - ?"
 WITHHOLD = "REPLACE INTO withheld VALUES (?, ?)"
 ADMIT = "DELETE FROM withheld WHERE root = ? AND task = ?"
 
@@ -98,9 +108,45 @@ class Journal:
         contents = [row.version, row.size, row.provenance.value]
         origin = [row.run, row.task, row.task_order, row.job, row.time_ns]
         self._query(INSERT, [*names, *contents, *origin], tuple)
+        self._prune()
+
+    def _prune(self) -> None:
         if self._added % PRUNE_EVERY == 0:
-            self._query(PRUNE, [ROWS_MAX], tuple)
+            for table in "delivered", "outside":
+                self._query(PRUNE.format(table), [ROWS_MAX], tuple)
         self._added += 1
+
+    def note_outside_result(
+        self, path: str, status: os.stat_result, is_delivered: bool
+    ) -> None:
+        """Record the status of a file that a task has left outside its directory."""
+        name = os.fsencode(path)
+        if not is_delivered:
+            self._query("DELETE FROM delivered WHERE path = ?", [name], tuple)
+        values = [name, *file_status.stamp_of(status).reduced()]
+        self._query("REPLACE INTO outside VALUES (NULL, ?, ?, ?, ?, ?)", values, tuple)
+        self._prune()
+
+    def is_outside_result(self, path: str) -> bool:
+        """Return whether a file seems to be as a task has left it there.
+
+        This reads no contents. If `at` has a row, its version has the last word.
+        """
+        try:
+            status = os.lstat(path)
+        except OSError:
+            return False
+        query = "SELECT * FROM outside WHERE path = ?"
+        for row in self._query(query, [os.fsencode(path)], tuple):
+            stamp = file_status.Stamp._make(row[2:])
+            if not file_status.has_size_and_time(status, stamp.size, stamp.modified_ns):
+                return False
+            return file_status.may_skip(stamp, status) or self.at(path) is not None
+        old = self.at(path)  # Version 1.5 has noted no status.
+        if old is None or not old.run.endswith(OUTSIDE):
+            return False
+        has_size = stat.S_ISREG(status.st_mode) and status.st_size == old.size
+        return has_size and not file_status.is_written_since(status, old.time_ns)
 
     def withheld_from(self, root: str) -> set[str]:
         """Return the tasks whose changes to a repository have not arrived."""
@@ -167,6 +213,16 @@ class Journal:
             with suppress(sqlite3.Error):
                 self._database.close()
             self._database = None
+
+
+_journals: dict[str, Journal] = {}
+
+
+def journal_of(state: str) -> Journal:
+    """Return the one journal of a state directory; it locks its file."""
+    if state not in _journals:
+        _journals.setdefault(state, Journal(os.path.join(state, JOURNAL_NAME)))
+    return _journals[state]
 
 
 def _delivered(row: tuple[object, ...]) -> Delivered:

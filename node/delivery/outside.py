@@ -2,7 +2,7 @@
 
 The job's own record decides what it may touch: only a run in a full view has such a
 part, and only where the job's scope lets it create files. It never leads through a
-link, and replaces only what the same chain of tasks has delivered (arrival.py).
+link, and replaces only unchanged results of earlier tasks (arrival.py).
 """
 
 from __future__ import annotations

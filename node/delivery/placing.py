@@ -44,6 +44,7 @@ from node.contents.manifest import (
 from node.contents.protected import BOOKKEEPING
 from node.delivery.arrival import Arrival
 from node.delivery.conflicts import Action, Occupant, Origin, decide
+from node.delivery.copied_inputs import is_copied_input
 from node.delivery.destination import (
     DeliverySite,
     has_entry,
@@ -75,6 +76,7 @@ SKEW_NS = 3 * 10**9  # A file's time that is further off comes from another cloc
 LOOKS_MAX = 3  # how often a file is examined if it changes meanwhile
 REPLACING = (Action.REPLACE, Action.BACK_UP)
 CHANGING = (*REPLACING, Action.REFRESH)
+CONFLICTS = (Action.YIELD_TO_USER, Action.YIELD_TO_TASK)
 REFUSED_LINKS = "{} stayed behind: " + LINKS_RULE
 UNLINKED = "the other hard links of {} keep the old contents"
 RESERVED = "later tasks do not see {}: Leoronic uses such names for its own files"
@@ -155,6 +157,11 @@ class ResultPlacement:
         self._finish(entries)
         self._note_lists(entries)
         yield arrival.changed_folders
+
+    @property
+    def _added_ns(self) -> int:
+        """The time of the task's add, by the destination's clock."""
+        return self._arrival.origin.added_ns + (self._skew_ns or 0)
 
     def _local_times(self) -> dict[str, int]:
         origin = self._arrival.origin
@@ -246,7 +253,7 @@ class ResultPlacement:
         entries = list(change.entries.values())
         with self._noting_problems(Entry(change.root, Kind.DIRECTORY)):
             with arrival.site.locked(real_path(change.full) + "/"):
-                why = change.objection(arrival.origin.added_ns + (self._skew_ns or 0))
+                why = change.objection(self._added_ns)
                 if why:
                     self._withhold(change, why)
                 elif change.is_removal:
@@ -404,6 +411,9 @@ class ResultPlacement:
         if is_base:
             entry = entry._replace(base=occupant.version)
         action = decide(entry, occupant, arrival.origin, arrival.is_trusted)
+        if action in CONFLICTS and occupant.version == entry.version:
+            if is_copied_input(arrival, staged, self._added_ns):
+                return Action.SKIP
         if action is Action.YIELD_TO_USER and was_interrupted(staged.temporary):
             return Action.BACK_UP  # The change is our own, but perhaps not all of it.
         replaces_link = stat.S_ISLNK(status.st_mode) and entry.kind is Kind.FILE
@@ -426,8 +436,7 @@ class ResultPlacement:
             version = version_as_sent(full, status, entry.base) if may_match else ""
         if delivered is not None and delivered.version != version:
             delivered = None
-        added_ns = self._arrival.origin.added_ns + (self._skew_ns or 0)
-        is_recent = is_touched_since(status, added_ns)
+        is_recent = is_touched_since(status, self._added_ns)
         return Occupant(version, is_recent, delivered, staged.is_behind_link)
 
     # --- acting -----------------------------------------------------------------------

@@ -127,6 +127,7 @@ class CollectedRun(NamedTuple):
     is_untraced: bool = False  # see Detail
     is_covered: bool = False  # see Detail
     whole: tuple[str, ...] | None = None  # see Detail
+    wrote: str = ""  # see Detail
 
 
 class RunWay(Protocol):

@@ -13,6 +13,7 @@ A way is a part that is passed in (`RunWay` in node/running/interfaces.py):
     dummy_way         the same, with dummies for the rest of the directory
     view_way          a view
 
-piped_input.py adds a piece of a file to any of these, as standard input.
+piped_input.py adds a piece of a file to any of these, as standard input, and
+direct_writes.py notices what a run writes straight to its caller's disks.
 local_runs.py has the state of runs, and judging.py the last two steps.
 """

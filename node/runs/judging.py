@@ -277,6 +277,7 @@ def _with_evidence(ended: Ended, collected: CollectedRun, other_build: str) -> E
         untraced=collected.is_untraced or None,
         covered=collected.is_covered or None,
         whole=collected.whole,
+        wrote=collected.wrote or None,
         build=other_build or None,
     )
 

@@ -410,15 +410,15 @@ class ViewWay:
                 lent = self._layers.lent if self._layers else workspace.lent
                 self._session.job.written.update(lent.keys() & layer.beneath.keys())
             is_outside_read = run.is_last and self._way is Way.FULL
-            return self._read_outside() if is_outside_read else None
+            return self._read_outside(run.record) if is_outside_read else None
         except OSError:
             return self._recorder.void or self._session.void_by_silence()
 
-    def _read_outside(self) -> Void | None:
-        """Examine the writes outside the directory; a changed file voids the run."""
+    def _read_outside(self, record: Record) -> Void | None:
+        """Examine the writes outside the directory; most changes void the run."""
         scope = self._session.job.index.scope
         notes = self._directory.notes
-        layer = self._outside.read(self._lower_root, scope)
+        layer = self._outside.read(self._lower_root, scope, record.needs.targets)
         if layer.dropped:
             paths = listed([scope.shown_path(path) for path in layer.dropped])
             notes.append(f"what it wrote to {paths} was dropped")

@@ -278,6 +278,10 @@ TASK_OPTIONS = (
         ("map",), OTHER, V1_2,
     ),
     TaskOption(
+        "--remake", "like --resume, but also run what has lost its results",
+        ("map",), OTHER, V1_6,
+    ),
+    TaskOption(
         "--no-wait", "add the tasks, print the job's name and return",
         ("map",), OTHER, V1_2,
     ),

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
-from typing import Callable
+from typing import Callable, Sequence
 
 from node.contents.content_store import ContentStore
 from node.contents.delivery_notes import listed
@@ -20,6 +20,7 @@ from node.workspace.changes import Changes
 from node.workspace.layout import Layout
 from node.workspace.result_index import ResultIndex
 from node.workspace.workspace import WorkspaceDirectory
+from records.targets import OutsideTarget
 
 
 class OutsideFiles:
@@ -62,11 +63,14 @@ class OutsideFiles:
             self.workspace.build(self._inherited, is_cancelled)
             self.workspace.release()
 
-    def read(self, lower: str, scope: Scope) -> OutsideLayer:
+    def read(
+        self, lower: str, scope: Scope, targets: Sequence[OutsideTarget]
+    ) -> OutsideLayer:
         """After the run: reduce the layer to what goes home."""
         assert self.workspace is not None
         inherited = {"/" + path for path in self.workspace.placed}
-        layer = OutsideLayer(self.path, lower, scope, inherited)
+        layer = OutsideLayer(self.path, lower, scope, inherited, targets=targets)
+        self.workspace.beneath = layer.beneath
         self._may_differ = layer.has_new_files or bool(inherited)
         return layer
 

@@ -18,13 +18,14 @@ from node.contents.content_store import digest_of_all, pieces_of
 from node.contents.filesystem import remove_tree, status_of
 from node.contents.manifest import Entry, InodeFate, Kind, Reach
 from node.contents.repositories import is_store
-from node.contents.unsent_versions import stat_version
+from node.contents.unsent_versions import is_unread, stat_version
 from node.kernel.file_calls import ask_served_version
 from node.view.directory_index import DirectoryIndex, Scope
 from node.view.places import is_installation, is_nodes
 from node.view.writes.outside_writes import OutsideWrites
 from node.workspace.changes import KINDS, PlacedEntry
 from node.workspace.turns import in_turn
+from records.targets import OutsideTarget, Sharing
 
 OPAQUE = "user.overlay.opaque"  # on a directory that hides the one below it
 ORIGIN = "user.overlay.origin"  # on a file that was copied from the lower layer
@@ -103,20 +104,10 @@ class DirectoryLayer:
         self._trace_inodes()
 
     def _trace_inodes(self) -> None:
-        """Find out which of the caller's files the task has written into.
-
-        The overlay marks a copy, but not with its source. So a copy is known to be
-        under its own name only if no other file can have been moved there.
-        """
+        """Find out which of the caller's files the task has written into."""
         files = [p for p, each in self.beneath.items() if each.entry.kind is Kind.FILE]
         for path in files:
-            inode = InodeFate.UNKNOWN
-            with suppress(OSError):
-                names = os.listxattr(f"{self._upper}/{path}", follow_symlinks=False)
-                if ORIGIN not in names:
-                    inode = InodeFate.NEW
-                elif len(files) == 1:
-                    inode = InodeFate.SAME
+            inode = _inode_fate(f"{self._upper}/{path}", len(files))
             self.beneath[path] = self.beneath[path]._replace(inode=inode)
             if self.beneath[path].entry.stands_in:
                 self._trace_stand_in(path, inode)
@@ -215,6 +206,20 @@ class DirectoryLayer:
         self.beneath[path] = PlacedEntry(entry, look, lower=lower)
 
 
+def _inode_fate(upper: str, changed_files: int) -> InodeFate:
+    """Return whether a file of an upper layer is a copy of the one beneath it.
+
+    The overlay marks a copy, but not with its source. So a copy is known to be under
+    its own name only if no other file can have been moved there.
+    """
+    with suppress(OSError):
+        if ORIGIN not in os.listxattr(upper, follow_symlinks=False):
+            return InodeFate.NEW
+        if changed_files == 1:
+            return InodeFate.SAME
+    return InodeFate.UNKNOWN
+
+
 def _unsent_version(
     lower: str, before: os.stat_result, now: os.stat_result | None
 ) -> str:
@@ -228,8 +233,9 @@ def _unsent_version(
 
 
 class OutsideLayer:
-    """Reduces the upper layer of a full view's root to the new files, which go home.
+    """Reduces the upper layer of a full view's root to the files that go home.
 
+    These are the new ones, and those that replace earlier results among the `targets`.
     `inherited` are the paths that earlier tasks have made there. A layer that
     `is_live` is still mounted, so it is only examined.
     """
@@ -241,7 +247,9 @@ class OutsideLayer:
         scope: Scope,
         inherited: Container[str],
         is_live: bool = False,
+        targets: Sequence[OutsideTarget] = (),
     ) -> None:
+        self.beneath: dict[str, PlacedEntry] = {}  # as for DirectoryLayer
         self.dropped: list[str] = []  # writes that the user must hear about
         self.changed = ""  # a path that it changed, removed or installed
         self.kept: set[str] = set()
@@ -250,7 +258,11 @@ class OutsideLayer:
         self._is_live = is_live
         self._rules = OutsideWrites(scope)
         self._inherited = inherited
+        self._replaceable = {t.path: t.sharing for t in targets if t.is_replaceable}
         self.has_new_files = self._walk("", has_lower=True)
+        for path, placed in self.beneath.items():
+            inode = _inode_fate(f"{upper}/{path}", len(self.beneath))
+            self.beneath[path] = placed._replace(inode=inode)
 
     def _walk(self, path: str, has_lower: bool) -> bool:
         """Examine a directory, and return whether it has anything to deliver."""
@@ -277,9 +289,32 @@ class OutsideLayer:
             return has_kept or (is_new and not self._rules.is_dropped(path))
         if is_new and not self._rules.is_dropped(path):
             return not _is_whiteout(now)
+        if before is not None and self._replaces_result(path, before, now):
+            return True
         if before is None or not self._is_unchanged(path, before, now):
             self._on_change(path)
         return False
+
+    def _replaces_result(
+        self, path: str, before: os.stat_result, now: os.stat_result
+    ) -> bool:
+        """Add a file to the baseline and return True, if the run may replace it."""
+        are_files = stat.S_ISREG(before.st_mode) and stat.S_ISREG(now.st_mode)
+        if not (are_files and path in self._replaceable) or self._rules.is_dropped(
+            path
+        ):
+            return False
+        lower = self._lower + path
+        version = _unsent_version(lower, before, now)
+        if self._replaceable[path] is not Sharing.OWN:  # Others may add to it as well.
+            is_known = before.st_size and self._rules.scope.is_data(path)
+            if not (is_known and is_unread(version)):
+                return False
+        mode, size, time_ns = before.st_mode, before.st_size, before.st_mtime_ns
+        entry = Entry(path[1:], Kind.FILE, mode & 0o777, time_ns, size, version)
+        look = Signature(mode, now.st_ino, size, time_ns, 0)
+        self.beneath[entry.path] = PlacedEntry(entry, look, lower=lower)
+        return True
 
     def _is_unchanged(
         self, path: str, before: os.stat_result, now: os.stat_result

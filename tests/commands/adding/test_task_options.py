@@ -6,6 +6,7 @@ The tests are generated from the table, so they cover a new option without a cha
 import pytest
 
 from commands.adding import option_parser
+from commands.adding.option_parser import meaning_of
 from leoronic import task_options
 from leoronic.pool import pool_options
 from leoronic.task_options import TASK_OPTIONS, Duration, Integer, OneOf, Size
@@ -119,3 +120,9 @@ def test_only_options_that_change_the_outcome_are_in_a_named_pools_key(monkeypat
     keywords = {"env": {"A": "1"}, "cores": 2, "priority": 5, "timeout": 9}
     options = pool_options.parse("name", (), None, "python3", (), keywords)
     assert options.outcome_words() == ["python3", "A=1"]
+
+
+def test_remake_takes_no_abbreviation_from_an_older_option():
+    meanings = {"--resum": "--resume", "--rem": "--remake", "--res": "--results"}
+    for short, meant in meanings.items():
+        assert meaning_of("map", short).spelling == meant

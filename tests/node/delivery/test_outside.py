@@ -195,3 +195,22 @@ def test_forged_results_change_nothing_outside_and_make_no_hidden_name():
                 created += len(new)
             site.home.journal.close()
     assert created > 30
+
+
+@pytest.mark.parametrize(
+    "flaw", ["", "not in the record", "the user's", "edited", "borrowed"]
+)
+def test_only_an_unchanged_result_that_the_record_lists_is_replaced(site, flaw):
+    old = site.top / "out/old"
+    if flaw != "the user's":
+        site.home.journal.note_outside_result(str(old), old.stat(), is_delivered=False)
+    if flaw == "edited":
+        old.write_text("edited")
+    before = old.read_bytes()
+    site.place(
+        site.result([Entry("out/old", Kind.FILE, 0o644, base=digest_of(before))]),
+        replaceable=[] if flaw == "not in the record" else [str(old)],
+        is_untrusted=flaw == "borrowed",
+        may_write_outside=flaw != "borrowed",
+    )
+    assert old.read_bytes() == (before if flaw else b"new")

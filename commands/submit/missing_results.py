@@ -1,0 +1,41 @@
+"""Which results an earlier task has left, and which of those are gone."""
+
+from __future__ import annotations
+
+from typing import Mapping, Sequence
+
+from commands.inputs.history import ABSENT, History
+from commands.inputs.versions_in_place import absent_paths
+from commands.port import remote_work
+from commands.port.call import Call
+from node.workspace.cache_names import is_cache
+from records.record import Record
+from records.targets import DirectWrite, Sharing
+
+
+async def results_of(history: History, record: Record) -> list[str]:
+    """Return the files that a task has left at home; those outside are absolute."""
+    paths = [
+        target.path
+        for target, write in record.direct_writes()
+        if write is DirectWrite.CREATED or target.sharing is not Sharing.COMMON
+    ]
+    versions = await history.results(record) if record.brought else {}
+    if versions is None:  # The record itself lists the large ones.
+        large = record.runs[record.telling_run() or ""].detail.get("large", ())
+        versions = {file.name: file.digest for file in large}
+    paths += (path for path, version in versions.items() if version != ABSENT)
+    return [path for path in paths if not is_cache(path)]
+
+
+async def missing_among(
+    call: Call, results: Mapping[int, Sequence[str]]
+) -> dict[int, list[str]]:
+    """Return, by row, those of some results that have been removed since."""
+    paths = list({path for paths in results.values() for path in paths})
+    if not paths:
+        return {}
+    request = [call.cwd, paths]
+    absent = set(await remote_work.run_on(call, call.ghost, absent_paths, request))
+    gone = {row: [p for p in each if p in absent] for row, each in results.items()}
+    return {row: each for row, each in gone.items() if each}
