@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Mapping, Sequence
+from typing import Collection
 
 from commands.inputs.history import ABSENT, History
 from commands.inputs.versions_in_place import absent_paths
@@ -28,14 +28,9 @@ async def results_of(history: History, record: Record) -> list[str]:
     return [path for path in paths if not is_cache(path)]
 
 
-async def missing_among(
-    call: Call, results: Mapping[int, Sequence[str]]
-) -> dict[int, list[str]]:
-    """Return, by row, those of some results that have been removed since."""
-    paths = list({path for paths in results.values() for path in paths})
+async def absent_among(call: Call, paths: Collection[str]) -> set[str]:
+    """Return those of some results that have been removed."""
     if not paths:
-        return {}
-    request = [call.cwd, paths]
-    absent = set(await remote_work.run_on(call, call.ghost, absent_paths, request))
-    gone = {row: [p for p in each if p in absent] for row, each in results.items()}
-    return {row: each for row, each in gone.items() if each}
+        return set()
+    request = [call.cwd, list(paths)]
+    return set(await remote_work.run_on(call, call.ghost, absent_paths, request))

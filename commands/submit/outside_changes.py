@@ -58,7 +58,7 @@ class OutsideChanges:
         self._shared: dict[int, OutsideChange | None] = {}  # the latest that counts
         self.created: set[str] = set()  # directly, each by the one task that names it
         # The other direct writes, each with whether it is surely a result.
-        self._written: dict[str, bool] = {}
+        self.written: dict[str, bool] = {}
         self._doubtful: dict[str, None] = {}
         self._new_for_code: dict[str, None] = {}
         self._unchecked: list[str] = []
@@ -72,7 +72,7 @@ class OutsideChanges:
             if is_new and target.sharing is Sharing.OWN:
                 self.created.add(target.path)
             elif target.sharing is not Sharing.COMMON:
-                self._written[target.path] = is_new or target.is_result
+                self.written[target.path] = is_new or target.is_result
         add = listed_us(record)
         has_ended = record.state not in UNFINISHED
         self._has_ended[add] = self._has_ended.get(add, True) and has_ended
@@ -100,7 +100,7 @@ class OutsideChanges:
             call,
             call.ghost,
             changed_outside,
-            [self._distinct, adds, [*delivered, *self.created, *logs], self._written],
+            [self._distinct, adds, [*delivered, *self.created, *logs], self.written],
         )
         for (add, _), answer in zip(adds, answers):
             self._changes[add] = {

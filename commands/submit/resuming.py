@@ -25,7 +25,7 @@ from commands.inputs.recipe import recipe_of, values_of
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.submit.building import BuiltTasks
-from commands.submit.missing_results import missing_among, results_of
+from commands.submit.missing_results import absent_among, results_of
 from commands.submit.outside_changes import OutsideChanges
 from commands.submit.replaced_values import ReplacedValues
 from commands.submit.values import Values
@@ -154,6 +154,7 @@ async def continue_from(
         matches.append(lines.take(task, earlier))
         await call.checkpoint()
     stale = await comparison.without_conversions(candidates.ended_jobs, matches)
+    await comparison.note_matches(matches)
     rows = _Rows(earlier, comparison, values)
     for row, (task, index) in enumerate(zip(built.tasks, matches)):
         is_stale = index is not None and stale and earlier[index].label in stale
@@ -234,9 +235,11 @@ class _Rows:
 
     async def decide_on_missing(self, call: Call, reruns: bool) -> None:
         """After the last `decide`: deal with the results and outputs that are gone."""
-        for row, paths in (await missing_among(call, self.results)).items():
-            names = [self._comparison.outside.name_of(path) for path in paths]
-            self._on_missing(row, names, reruns)
+        absent = await absent_among(call, set().union(*self.results.values()))
+        for row, paths in self.results.items():
+            names = [self._comparison.outside.name_of(p) for p in paths if p in absent]
+            if names:
+                self._on_missing(row, names, reruns)
             await call.checkpoint()
         for row in filter(self.reused.__contains__, self._large_outputs):
             record = self._earlier[self.reused[row]]
@@ -385,6 +388,7 @@ class _Comparison:
         self._sources = set(values.sources)
         self._values = {os.path.normpath(v) for row in values.rows for v in row}
         self._produced: dict[str, list[str]] = defaultdict(list)  # versions, by path
+        self._results: set[str] = set()  # of the tasks that match rows
         self._fetched: dict[str, set[str]] = {}  # by job: files that have changed since
         self._logs = set(built.reply.logs)  # of this map, and of the earlier ones
         self._jobs: set[str] = set()  # the labels of the earlier tasks
@@ -416,6 +420,19 @@ class _Comparison:
         self._fetched = {job: set(changed[job]) - own - self._logs for job in jobs}
         await self.outside.look([p for p in self._produced if p[0] == "/"], self._logs)
         await self.replaced.look()
+
+    async def note_matches(self, matches: Sequence[int | None]) -> None:
+        """Take in the tasks that match rows; `_Rows` deals with their missing results.
+
+        To them, an older task's result is an input, as in `test -e out || convert`.
+        """
+        has_any = self._produced or self.outside.created or self.outside.written
+        for index in matches if has_any else ():
+            if index is not None:
+                self._results.update(
+                    await results_of(self.history, self._earlier[index])
+                )
+            await self._call.checkpoint()
 
     def _unnamed_logs(self) -> set[str]:
         if not self._logs:
@@ -477,6 +494,7 @@ class _Comparison:
         edit = self.outside.edit_for(record, row) if record.state is State.DONE else ""
         edit = edit or next(iter(self._fetched[record.label]), "")
         edit = edit or await self._edit_of_replaced(record)
+        edit = edit or await self._removed_older_result(record)
         if edit:
             return self.outside.shown([edit])
         undone = await self.replaced.undone(index, self._rows[row])
@@ -494,9 +512,21 @@ class _Comparison:
         for path, version in replaced.items():
             if path[0] == "/" and version != ABSENT:
                 if not await self.history.is_on_disk(path, version):
-                    if not await missing_among(self._call, {0: [path]}):
+                    if not await absent_among(self._call, [path]):
                         return path
         return ""
+
+    async def _removed_older_result(self, record: Record) -> str:
+        """Return a file outside that a task has found already made, if it is gone."""
+        made = self._produced, self.outside.created, self.outside.written
+        paths = [
+            path
+            for path, _, is_result in record.needs.targets
+            if is_result and record.state is State.DONE
+            if not (path in self._results or path in self._reply.outside_results)
+            if any(path in each for each in made)
+        ]
+        return min(await absent_among(self._call, paths), default="")
 
     async def _is_expected(self, path: str) -> bool:
         """Return whether an input differs only because of the map itself."""
@@ -510,7 +540,7 @@ class _Comparison:
             if await self.history.is_current(path, each):
                 return True
         # A result has been moved away, or a file has become a value.
-        return version == ABSENT and (bool(produced) or path in self._values)
+        return version == ABSENT and (path in self._results or path in self._values)
 
 
 def _without_inputs(needs: Needs) -> Needs:

@@ -73,6 +73,15 @@ def test_and_for_results_that_replaced_earlier_ones(caller, folder, from_ghost):
 
 
 @pytest.mark.extra
+@in_ways(Way.LOCAL, Way.FULL)
+@pytest.mark.parametrize("path", ["out/{}", "../out/{}"])
+def test_a_result_that_the_latest_task_left_alone_is_made_again(caller, path):
+    call = f"leoronic_map %s 'test -e {path} || tee {path} <{{}}' -- a b\n"
+    script = SETUP + call % "" * 2 + f"rm {path.format('a')}\n" + call % "--remake" * 2
+    assert caller.check(script).split() == ["1", "2", "1"]
+
+
+@pytest.mark.extra
 @in_ways(Way.LOCAL)
 def test_scratch_files_and_caches_are_no_results(caller):
     scratch = f"/tmp/{caller.top.name}"
