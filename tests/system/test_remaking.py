@@ -1,6 +1,7 @@
 """Results that are missing, that are made again, or that several tasks copy."""
 
 import re
+import subprocess
 
 import pytest
 
@@ -79,6 +80,19 @@ def test_a_result_that_the_latest_task_left_alone_is_made_again(caller, path):
     call = f"leoronic_map %s 'test -e {path} || tee {path} <{{}}' -- a b\n"
     script = SETUP + call % "" * 2 + f"rm {path.format('a')}\n" + call % "--remake" * 2
     assert caller.check(script).split() == ["1", "2", "1"]
+
+
+@pytest.mark.extra
+@in_ways(Way.FULL, Way.DIRECTORY)
+def test_a_result_on_a_mount_that_both_machines_share_is_made_again(caller):
+    def on_both(*words):
+        for node in caller.node, caller.worker:
+            subprocess.check_call(["nsenter", "-t", str(node.pid), "--mount", *words])
+
+    on_both("mount", "--bind", str(caller.shared), "/mnt")
+    call = "leoronic_map --remake 'tee /mnt/{} <{}' -- a b\n"
+    assert caller.check(f"{SETUP}{call}rm -f /mnt/a; {call * 2}") == "1\n2\n1\n"
+    on_both("umount", "--lazy", "/mnt")
 
 
 @pytest.mark.extra
