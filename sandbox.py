@@ -72,7 +72,9 @@ class RunListener(Protocol):
         """What this node offers, including its name, address and tags."""
 
     def on_disk(self, trouble: str, which: str) -> None: ...
-    def on_found(self, holds: Iterable[str], memory: int | None, disk: int) -> None: ...
+    def on_found(
+        self, holds: Iterable[str], memory: int | None, disk: int, state: int | None
+    ) -> None: ...
     def on_started(self, run_key: str, at: float) -> None: ...
     def on_refused(self, run_key: str, why: str) -> None: ...
     def on_unstarted(self, run_key: str) -> None: ...
@@ -175,7 +177,7 @@ class Sandbox:
         latest = self.disks.latest
         memory = latest.free_memory if self._config.memory is None else None
         disk = 0 if self.disks.trouble else latest.free_disk
-        self._listener.on_found(held, memory, disk)
+        self._listener.on_found(held, memory, disk, latest.free_state)
 
     async def _holding(self, wanted: Iterable[Condition]) -> set[Condition]:
         """Return the `worker:` conditions that hold; a slow one does not."""

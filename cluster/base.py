@@ -25,6 +25,7 @@ from cluster.replication.replication import Replication
 from cluster.working.lookups import Lookups
 from cluster.working.pausing import Pausing
 from cluster.working.worker import SUSPENDED, Identity, RunKeeper
+from records.noted_disks import Disks
 from records.record import Record, State
 from taskqueue import Queue
 
@@ -90,6 +91,10 @@ class Node:
 
     def needed_contents(self) -> set[str]:
         """Return the digests that this node's store must not evict. This is a scan."""
+        raise NotImplementedError
+
+    def needed_disks(self) -> Disks:
+        """Return the disks of this machine that unfinished tasks have noted."""
         raise NotImplementedError
 
     def may_be_input(self, digest: str) -> bool:

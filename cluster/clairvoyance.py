@@ -108,9 +108,13 @@ class Clairvoyance:
             term=self._members.facts["ballot"].term,
             conditions=clipped(wanted),
             requirements=clipped(self._scheduler.requirements),
+            disks=(),
             on=bool(wanted or self._scheduler.ready),
         )
         for peer, ghost in self.ghosts.items():
+            worker = self._scheduler.workers.get(ghost.writer)
+            at = (worker.lasting_id, worker.site) if worker else ("", "")
+            news = {**news, "disks": self._scheduler.disks.at(*at)}
             if ghost.session and self._news.get(peer) != news:
                 self._news[peer] = news
                 self._node.send(peer, "NEWS", news)

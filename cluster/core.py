@@ -57,6 +57,7 @@ from cluster.working.worker import Identity
 from records.digests import is_in_place
 from records.keys import NUMBER_MAX, run_order
 from records.needs import File
+from records.noted_disks import Disks
 from records.record import FINAL, SMALL_BYTES, UNFINISHED, NewTask, Phase, Record, State
 
 START_S = 3.0  # after a start, the comrades known from before are awaited this long
@@ -531,9 +532,15 @@ class Core(Node):
             record = self.queue.records[key]
             run = record.runs[record.telling_run() or ""]
             needed.update(content.digest for content in run.results)
-            if not record.delivery_error or record.root in ancestors:
+            is_due = record.awaits_disk or not record.delivery_error
+            if is_due or record.root in ancestors:
                 needed.update(file.digest for file in record.needs.files)
         return needed
+
+    def needed_disks(self) -> Disks:
+        """Return the disks of this machine that unfinished tasks have noted."""
+        offer = self.executor.offer
+        return self.scheduler.disks.at(offer["lasting_id"], offer["site"])
 
     def may_be_input(self, digest: str) -> bool:
         """Return whether an unfinished task needs a content."""

@@ -32,6 +32,7 @@ from records.ended import MadeTrace
 from records.estimates import BASES_MAX, Estimate, Estimates
 from records.features import parse_features
 from records.needs import RESOURCES_MAX, parse_path, parse_resource
+from records.noted_disks import Disk, parse_disk, parse_fault
 from records.record import Content
 
 Fields = Mapping[str, object]  # a frame as it was decoded from JSON
@@ -156,6 +157,8 @@ class Offer(TypedDict):
     memory: int
     free_memory: int | None  # None: all that it offers
     free_disk: int
+    free_state: int  # the same on the disk of its state, which may be another
+    disk_faults: Sequence[tuple[Disk, str]]  # of its disks that tasks have noted
     reserve: int  # the part of `free_disk` that spare copies must leave free
     holds: Sequence[str]  # the conditions that hold there, of those that tasks wait for
     meets: Mapping[str, bool]  # requirements that were looked up there (lookups.py)
@@ -199,6 +202,8 @@ def parse_offer(value: object) -> Offer:
         memory=field(fields, "memory", NUMBER),
         free_memory=field(fields, "free_memory", _optional_number),
         free_disk=field(fields, "free_disk", NUMBER),
+        free_state=field(fields, "free_state", NUMBER),
+        disk_faults=field(fields, "disk_faults", _list_of(parse_fault)),
         reserve=field(fields, "reserve", NUMBER),
         holds=field(fields, "holds", _texts),
         meets=field(fields, "meets", _dict_of(flag)),
@@ -324,6 +329,7 @@ class News(TypedDict):
     term: int
     conditions: Sequence[Condition]  # the `worker:` conditions that tasks wait for
     requirements: Sequence[str]  # of the unfinished tasks
+    disks: Sequence[Disk]  # of its own machine, which unfinished tasks have noted
     on: bool  # whether any task waits
 
 
@@ -335,6 +341,7 @@ def parse_news(fields: Fields) -> News:
         term=field(fields, "term", NUMBER),
         conditions=valid_among(field(fields, "conditions", _list_of(string))),
         requirements=field(fields, "requirements", _list_of(string)),
+        disks=field(fields, "disks", _list_of(parse_disk)),
         on=field(fields, "on", flag),
     )
 

@@ -33,6 +33,7 @@ from cluster.replication.membership import HEARTBEAT_S
 from cluster.working.worker import Identity
 from conditions import Condition
 from records.ended import CauseKind, was_returned
+from records.noted_disks import Disks
 from records.record import SMALL_BYTES, UNFINISHED, Phase, Record, Run, State
 
 __all__ = ["Attachment", "GhostCore"]
@@ -59,6 +60,7 @@ class GhostCore(Node):
         self._session = 0
         self._wanted: Sequence[Condition] | None = None  # None: no task waits
         self._requirements: Sequence[str] = ()
+        self._disks: Disks = ()
         self._offered: Offer | None = None  # on this link
         self._heard_at = self._beat_at = 0.0
 
@@ -202,6 +204,10 @@ class GhostCore(Node):
                     needed.update(content.digest for content in run.results)
         return needed
 
+    def needed_disks(self) -> Disks:
+        """Return the disks of this machine that unfinished tasks have noted."""
+        return self._disks
+
     def surplus_among(self, digests: set[str]) -> set[str]:
         """Return those of some contents about which its clairvoyant can decide."""
         surplus = set(digests)
@@ -257,5 +263,6 @@ class GhostCore(Node):
         self.clairvoyant = news["name"]
         self._wanted = news["conditions"] if news["on"] else None
         self._requirements = news["requirements"]
+        self._disks = tuple(news["disks"])
         if not self.choice.is_meant(news["addresses"]):
             self.close(self.peer, "closing")

@@ -11,6 +11,8 @@ A job has ended when all of these hold:
 3. Each result has been delivered, or its delivery has failed.
 4. Each listed key is known. Only the comrade that was to add a task can tell that it
    never did, because it writes a task to its disk before any other node hears of it.
+
+A task or a result that has waited too long for a disk counts as failed.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from records.record import UNFINISHED, Label, Record, State
 if TYPE_CHECKING:
     from cluster.core import Core
 
-# Returns a true value if other tasks block a task for good.
+# Returns a true value if a task or its result is no longer waited for.
 Blocker = Callable[["Core", Record], object]
 
 
@@ -102,8 +104,12 @@ def outcome_of(
         elif adder != core.me.node_id:
             return None
     tries = core.scheduler.tries_of(keys)
-    if _may_run(core, tries, is_blocked) or core.deliveries.due_among(set(tries)):
+    if _may_run(core, tries, is_blocked):
         return None
+    for key in core.deliveries.due_among(set(tries)):
+        record = queue.records[key]
+        if not (record.awaits_disk and is_blocked(core, record)):
+            return None
     return _count(core, keys)
 
 
@@ -117,7 +123,7 @@ def _may_run(core: Core, keys: Iterable[str], is_blocked: Blocker) -> bool:
             return True
         if after not in blocked and not is_blocked(core, record):
             return True
-        if len(after) == len(record.needs.queue_conditions):
+        if after and len(after) == len(record.needs.queue_conditions):
             blocked.add(after)
     return False
 

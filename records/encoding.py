@@ -38,6 +38,7 @@ from records.needs import (
     shared,
     text_of_needs,
 )
+from records.noted_disks import parse_accepted
 from records.record import Content, Detail, Home, Label, OutputFile, Phase, Record, Run
 from records.targets import TARGETS_MAX, DirectWrite
 
@@ -148,7 +149,7 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "void": _message,
     "missed": parse_path,
     "beyond": flag,
-    "awaits": matching("files|programs"),
+    "awaits": matching("files|programs|disk"),
     "sign": _message,
     "blame": _message,
     "filled": _message,
@@ -174,6 +175,8 @@ FIELDS: dict[str, tuple[str, Parser[object]]] = {  # JSON name -> attribute of R
     "stop": ("cancelled", flag),
     "got": ("brought", _message),
     "fail": ("undelivered", _message),
+    "fails": ("setbacks", NUMBER),
+    "disks": ("accepted", parse_accepted),
     "lost": ("lost_attempt", NUMBER),
     "won": ("winner", _run_key),
     "waits": ("waits", NUMBER),

@@ -7,7 +7,7 @@ from typing import Sequence
 
 from records.compat import NamedTuple
 from records.needs import File
-from records.record import NO_CONTENT, Content, Run
+from records.record import AWAITS_DISK, NO_CONTENT, Content, Run
 
 # Our own words for a run's `cause` and `why`, and for a task's `given_up` and
 # `undelivered`. Records of all formats store them, so they must not change.
@@ -22,6 +22,7 @@ TIMED_OUT = "time-out"  # is followed by the limit
 NO_MACHINE = "no machine can run it; "  # begins the cause of a task that is given up
 HALTED = "cancelled by --halt"  # `given_up` of a task that is also deleted
 HOME_IS_GONE = "the directory has been moved or removed"  # ends a delivery's error
+HOME_IS_ABSENT = ", so the directory is absent"  # ends that of one which waits
 
 
 OUT_OF_ROOM = "it has run out of room for files"
@@ -55,6 +56,11 @@ _BEGINNINGS = {
     TIMED_OUT: CauseKind.TIMED_OUT,
     NO_MACHINE: CauseKind.NO_MACHINE,
 }
+_OF_DESTINATION = (
+    *(AWAITS_DISK, HOME_IS_GONE, "Permission denied", "Operation not permitted"),
+    *("Read-only file system", "No space left", "uota exceeded", "Input/output error"),
+    *("No such file or directory", "Stale file handle", "Too many open files"),
+)
 
 
 def classify(stored: str) -> CauseKind:
@@ -62,12 +68,20 @@ def classify(stored: str) -> CauseKind:
 
     Records have only the text, and no code. This is the one place that interprets it.
     """
-    if stored.endswith(HOME_IS_GONE):
+    if stored.endswith((HOME_IS_GONE, HOME_IS_ABSENT)):
         return CauseKind.HOME_IS_GONE
     for beginning, kind in _BEGINNINGS.items():
         if stored.startswith(beginning):
             return kind
     return CauseKind.OTHER
+
+
+def is_repairable(delivery_error: str) -> bool:
+    """Return whether a delivery has failed because of its destination.
+
+    Otherwise a part of the result was refused, and would be refused again.
+    """
+    return any(text in delivery_error for text in _OF_DESTINATION)
 
 
 def was_returned(run: Run, kind: CauseKind) -> bool:
@@ -91,6 +105,7 @@ class Lack(Enum):
     SERVER = auto()  # the view's server, which has ended
     VERSION = auto()  # a file as it was at the add; no further run could have it
     ROOM = auto()  # room for its files
+    DISK = auto()  # a disk of the caller's machine, which is away or full for now
     EFFECT = auto()  # an effect outside its results, which a sealed copy must not have
     # Only a pool's monitor notices these.
     SHARING = auto()  # the very file that other calls change too

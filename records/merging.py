@@ -5,7 +5,8 @@ may be merged in any order, any number of times:
 
     what was fixed when it was added          that of the older copy
     deleted, given_up, upheld, released       the greater value
-    cancelled, brought, undelivered           the greater value
+    cancelled, brought, accepted              the greater value
+    setbacks with undelivered                 the greater pair
     lost_attempt, winner, waits               the greater value
     template, output                          the greater value
     runs                                      joined key by key
@@ -45,7 +46,10 @@ def absorb(one: Record, other: Record) -> Record:
     older.released = older.released or newer.released
     older.cancelled = older.cancelled or newer.cancelled
     older.brought = max(older.brought, newer.brought)
-    older.undelivered = max(older.undelivered, newer.undelivered)
+    older.setbacks, older.undelivered = max(
+        (older.setbacks, older.undelivered), (newer.setbacks, newer.undelivered)
+    )
+    older.accepted = max(older.accepted, newer.accepted)
     older.lost_attempt = max(older.lost_attempt, newer.lost_attempt)
     older.winner = max(older.winner, newer.winner)
     older.waits = max(older.waits, newer.waits)

@@ -32,6 +32,7 @@ from records.compat import NamedTuple
 from records.digests import is_in_place
 from records.features import parse_features
 from records.keys import LABEL, split_key
+from records.noted_disks import Disks, parse_disks
 from records.submitter import (
     CATALOG_NAME,
     DIRECTORY_NAME,
@@ -147,6 +148,7 @@ class Needs(NamedTuple):
     data: LargeData = LargeData()
     halt: int = 0  # with --halt: a number that grows from call to call; see halting.py
     targets: tuple[OutsideTarget, ...] = ()
+    disks: Disks = ()  # of the caller's machine; see Record.disks
 
     @property
     def has_workspace(self) -> bool:
@@ -420,6 +422,7 @@ NEEDS: dict[str, tuple[str, Parser[object]]] = {  # field of Needs -> JSON name,
     "data": ("data", _large_data),
     "halt": ("halt", NUMBER),
     "targets": ("to", many(_target, TARGETS_MAX)),
+    "disks": ("disks", parse_disks),
 }
 _NEEDS_IN_ORDER = dict(NEEDS[field] for field in Needs._fields)
 SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submitter

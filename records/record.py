@@ -11,6 +11,7 @@ from typing import Sequence
 from records.compat import NamedTuple, TypedDict
 from records.keys import NUMBER_MAX, run_order
 from records.needs import NO_NEEDS, File, Needs
+from records.noted_disks import Disks
 from records.submitter import Submitter
 from records.targets import DirectWrite, OutsideTarget
 
@@ -53,7 +54,9 @@ UNFINISHED = (State.WAITING, State.RUNNING)
 LIVING = (Phase.GRANTED, Phase.STARTED)
 FINAL = Phase.RETURNED  # this phase and the later ones cannot be refuted
 HOME = "home"  # Record.brought: the results were delivered, with nothing to report
-FILES, PROGRAMS = "files", "programs"  # Detail.awaits
+FILES, PROGRAMS, DISK = "files", "programs", "disk"  # Detail.awaits
+# Begins Record.undelivered if the delivery is repeated once a disk is back or has room.
+AWAITS_DISK = "they wait, because "
 
 
 class Content(NamedTuple):
@@ -192,7 +195,7 @@ class Evidence(NamedTuple):
     void: str = ""  # any other reason why it does not count
     missed: str = ""  # the path that it needed, and had not been sent
     beyond: bool = False  # it needed more than the trace, while the submitter was away
-    awaits: str = ""  # FILES or PROGRAMS, if it needed those of the absent submitter
+    awaits: str = ""  # FILES or PROGRAMS of the absent submitter, or a DISK there
     sign: str = ""  # what is different about its machine, and may have made it fail
     blame: str = ""  # what the job is to avoid: a node's lasting id, a system, or a way
     filled: str = ""  # the lasting id of its node, if the disk there has filled up
@@ -319,7 +322,7 @@ class Restrictions(NamedTuple):
     # These follow from the task's own record.
     has_missed: bool = False  # a run needed a file that was not sent
     is_beyond_trace: bool = False  # a run needed more than the job's trace
-    awaits: frozenset[str] = frozenset()  # FILES or PROGRAMS of the absent submitter
+    awaits: frozenset[str] = frozenset()  # see Evidence
     is_released: bool = False  # it need not wait for its submitter's programs
     filled: frozenset[str] = frozenset()  # the nodes whose disks it has filled alone
     room: int = 0  # free bytes that are too few for it
@@ -351,7 +354,8 @@ class Record:
     __slots__ = (
         "key order adder added name label origin home command needs value "
         "account deleted given_up upheld brought undelivered lost_attempt winner runs "
-        "released cancelled waits template output state digest text same group_shape"
+        "released cancelled waits template output setbacks accepted "
+        "state digest text same group_shape"
     ).split()
 
     def __init__(self, key: str = "", order: int = 0) -> None:
@@ -373,6 +377,9 @@ class Record:
         self.released = False  # it does not wait for its submitter's programs
         self.brought = ""  # set once its results are delivered: HOME, or a remark
         self.undelivered = ""  # why delivery failed; ignored once `brought` is set
+        self.setbacks = 0  # counts the changes of `undelivered`, so that the last wins
+        # How often a retry has accepted other disks than those of the add, and which.
+        self.accepted: tuple[int, Disks] = (0, ())
         self.waits = 0  # of a job's first task: odd while the job is uncollected
         self.output = NO_OUTPUT_FILE  # of the oldest task that a map prints
         # These two are set only for tasks with second copies of a run; see `is_reserve`
@@ -539,8 +546,18 @@ class Record:
 
     @property
     def delivery_error(self) -> str:
-        """Why its results could not be delivered; '' if they were, or may still be."""
+        """Why its results could not be delivered; '' if no attempt has failed."""
         return self.undelivered if self.undelivered and self.is_away else ""
+
+    @property
+    def awaits_disk(self) -> bool:
+        """Whether its results will be delivered once a disk is back or has room."""
+        return self.delivery_error.startswith(AWAITS_DISK)
+
+    @property
+    def disks(self) -> Disks:
+        """The disks that it expects on its caller's machine."""
+        return self.accepted[1] or self.needs.disks
 
     def may_move_for_memory(self) -> bool:
         """Return whether a run that runs out of memory is repeated, alone."""

@@ -149,6 +149,10 @@ class Submitter(NamedTuple):
         """
         return self.is_pool
 
+    def is_at(self, lasting_id: str, site: str) -> bool:
+        """Return whether a node is the submitter, or sees the same files."""
+        return lasting_id == self.node or bool(site and site == self.site)
+
     def has_architecture(self, architecture: str) -> bool:
         """Return whether its system is of an architecture that a node has named."""
         return self.system.endswith(" on " + architecture)

@@ -103,6 +103,11 @@ class ResultDeliveries:
         """Deliver a run's result to its home on a node, and tell the core."""
         request = self._request(record, run_key, record.home.directory, overwrite=True)
         outcome = await self._deliveries.deliver(node, request)
+        if outcome.status is DeliveryStatus.BLOCKED:
+            if not self._core().deliveries.obstacle_of(record):
+                name = record.label.name or record.shown
+                self._owner.tell(f"the results of {name} wait: {outcome.text}")
+            return self._report(record, run_key, outcome)
         self._sweeps.on_delivery(node)
         notes, _ = split_report(outcome.text)
         if outcome.status is DeliveryStatus.FAILED:
@@ -151,6 +156,8 @@ class ResultDeliveries:
         """
         run_key = record.telling_run() or ""
         request = self._request(record, run_key, directory, overwrite=False)
+        if not (record.is_away and self._is_home(record, node, directory)):
+            request = request._replace(disks=())
         outcome = await self._deliveries.deliver(node, request)
         if outcome.status is DeliveryStatus.DELIVERED and record.delivery_error:
             if self._is_home(record, node, directory):
@@ -199,6 +206,7 @@ class ResultDeliveries:
             had_everything=has_inputs and "nospace" not in run.detail,
             mirror=mirror and not is_barred,
             is_mirror_barred=is_barred,
+            is_repeat=record.setbacks > 0,
             is_untrusted=run.is_untrusted,
             may_write_outside=may_write_outside(run),
             replaceable=[t.path for t in record.needs.targets if t.is_replaceable],
@@ -221,6 +229,8 @@ class ResultDeliveries:
             job_index=index.digest if index else "",
             holders=holders,
             origin=origin,
+            disks=record.disks,
+            was_blocked=overwrite and record.awaits_disk,
         )
         if interim or record.brought or view_root(directory):
             return request

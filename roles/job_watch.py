@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, cast
 
+from cluster.disk_waits import DiskPatience
 from cluster.job_ends import JobEnd, KeySpan, NoticeSubject, end_of
 from commands.following.reasons import hopeless
 from commands.port.call import CallContext
@@ -26,7 +27,9 @@ REST_FACTOR = (
 )
 
 
-async def answer(control: CallContext, stream: Stream, watched: list[str]) -> None:
+async def answer(
+    control: CallContext, stream: Stream, watched: list[str], patience: DiskPatience
+) -> None:
     """Read a NoticeSubject, and reply with its JobEnd or with null."""
     job, spans = json.loads(await stream.read_all())
     subject = NoticeSubject(job, tuple(KeySpan(*span) for span in spans))
@@ -34,7 +37,7 @@ async def answer(control: CallContext, stream: Stream, watched: list[str]) -> No
     core = cast("Core", control.role.core)
     watched.append(job)
     try:
-        end = await _watch(control, subject, watched)
+        end = await _watch(control, subject, watched, patience)
         if end is not None:  # Otherwise a restart could run its last task again.
             await from_callback(core.sync)
         stream.end(json.dumps(end).encode())
@@ -45,7 +48,10 @@ async def answer(control: CallContext, stream: Stream, watched: list[str]) -> No
 
 
 async def _watch(
-    control: CallContext, subject: NoticeSubject, watched: list[str]
+    control: CallContext,
+    subject: NoticeSubject,
+    watched: list[str],
+    patience: DiskPatience,
 ) -> JobEnd | None:
     loop = control.role.loop
     core = cast("Core", control.role.core)
@@ -53,7 +59,11 @@ async def _watch(
     while core.now < deadline:
         began = loop.clock()
         version = core.queue.version
-        end = end_of(core, subject, hopeless)
+        end = end_of(
+            core,
+            subject,
+            lambda core, task: patience.is_over(task) or hopeless(core, task),
+        )
         if end is not None:
             return end
         rest_s = REST_FACTOR * (loop.clock() - began) + len(watched) / LOOKS_PER_S

@@ -42,6 +42,7 @@ from node.transfer.pushed_outputs import FreshOutputs, output_frame, outputs_in
 from node.version import VERSION
 from node.view import abilities
 from records.ended import Ended
+from roles.disk_faults import DiskFaults
 from roles.gauges import Gauges, measure_processor
 from roles.idle_memory import IdleMemory
 from roles.import_steps import ImportSteps
@@ -126,6 +127,7 @@ class Machine(Generic[CoreT]):
         self._gauges = Gauges(loop, core, self.sandbox, self.streams, links)
         self._idle_memory = IdleMemory(loop, core.queue, self.task_files.drop_caches)
         self._kept_copies = KeptCopies(loop, self.streams, self.store, core)
+        self._disk_faults = DiskFaults(loop, core, self.store.contents.originals.disks)
         serve_pieces(self.streams, self.store)
         self.sharing = MachineSharing(loop, config, core, self.sandbox, self.tell)
         self.streams.handlers[Service.PAUSE] = self.sharing.on_pause
@@ -188,7 +190,9 @@ class Machine(Generic[CoreT]):
 
     def tick(self) -> float:
         """Perform the core's effects, and return when it must be called next."""
-        for effect in self.core.tick(clock())[0]:
+        due, _ = self.core.tick(clock())
+        self._disk_faults.follow()
+        for effect in due:
             self._perform(effect)
             self.loop.end_step()
         self.sharing.apply()

@@ -110,11 +110,20 @@ class NodeFiles:
             journal = journal_of(self._owner.config.home)
             way = DirectWrites(way, self.views(), journal, runs)
         piece = record.needs.piece
-        if piece is None:
-            return way
-        from node.runs.piped_input import PipedInput
+        caller = record.needs.submitter
+        if piece is not None:
+            from node.runs.piped_input import PipedInput
 
-        return PipedInput(way, self.runs, record, piece, recorder)
+            way = PipedInput(way, self.runs, record, piece, recorder)
+        if (
+            caller
+            and record.disks
+            and caller.is_at(self._offer["lasting_id"], self._offer["site"])
+        ):
+            from node.runs.callers_disks import CallersDisks
+
+            way = CallersDisks(way, self.runs, record)
+        return way
 
     def _way_for(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
         """Return the object that prepares the files of these runs, by their way."""

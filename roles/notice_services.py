@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-from typing import TYPE_CHECKING, Callable
+from typing import TYPE_CHECKING, Callable, cast
 
 from commands.port.call import CallContext
 from net import Fields
@@ -13,6 +13,8 @@ from node.links.streams import Stream
 from node.update import is_trial
 
 if TYPE_CHECKING:
+    from cluster.core import Core
+    from cluster.disk_waits import DiskPatience
     from roles.notices import Notices
 
 FOLDER_NAME = "notify"
@@ -27,6 +29,7 @@ class NoticeServices:
         self._folder = os.path.join(control.role.config.home, FOLDER_NAME)
         self._notices: Notices | None = None
         self._watched: list[str] = []  # see job_watch.py
+        self._patience: DiskPatience | None = None
         handlers = control.role.streams.handlers
         handlers[Service.NOTICE] = self._keep
         handlers[Service.NOTIFIED] = self._report
@@ -55,9 +58,12 @@ class NoticeServices:
         return await self._loaded().report(name)
 
     async def _job_end(self, stream: Stream) -> None:
+        from cluster.disk_waits import DiskPatience
         from roles.job_watch import answer
 
-        await answer(self._control, stream, self._watched)
+        core = cast("Core", self._control.role.core)
+        self._patience = self._patience or DiskPatience(core)
+        await answer(self._control, stream, self._watched, self._patience)
 
     async def _watched_jobs(self, stream: Stream) -> Fields:
         return {"jobs": sorted(set(self._watched))}

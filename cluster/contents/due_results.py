@@ -6,12 +6,16 @@ records the outcome. Each directory has its own limit, so one that hangs holds u
 other. The results of a chain are delivered in the chain's order. A job's results are
 held while its inputs are still being read, so that none of them becomes an input.
 
+Results that wait for a disk (D25) take turns: one of each job is tried now and then,
+and the others follow once it has arrived.
+
 The home of a task with a second copy also records which success it takes. A run that
 returns from a partition's other side then cannot replace the one that the user has.
 """
 
 from __future__ import annotations
 
+import re
 from enum import Enum
 from typing import Callable
 
@@ -19,12 +23,25 @@ from cluster.contents.inheritance import Chains, Parents, parents_of
 from cluster.effects import Bring
 from cluster.owner import Owner
 from records.encoding import WORDS_CHARS
-from records.record import HOME, SMALL_BYTES, UNFINISHED, Home, Phase, Record, State
+from records.record import (
+    AWAITS_DISK,
+    HOME,
+    SMALL_BYTES,
+    UNFINISHED,
+    Home,
+    Phase,
+    Record,
+    State,
+)
 from taskqueue import Queue
 
 AT_ONCE = 8  # deliveries to one directory
 SMALL_WEIGHT = 1 / 16  # a delivery of small results counts this much; they share syncs
 AGAIN_S = 5.0  # until a ghost that was not reached is tried again
+# Between two attempts for a disk that is away or full. One that has transferred a large
+# file in vain is followed by a longer pause.
+PAUSE_LEAST_S, PAUSE_MOST_S, PAUSE_FACTOR = 1.0, 300.0, 4
+_FIGURE = re.compile(r" lacks [^)]*")
 
 
 class Delivery(Enum):
@@ -32,6 +49,7 @@ class Delivery(Enum):
 
     DELIVERED = "delivered"
     FAILED = "failed"  # the results are kept, and the task does not run again
+    BLOCKED = "blocked"  # a disk is away or full; it is tried again
     LOST = "lost"  # no node has the results, so the task runs again
     UNREACHABLE = "unreachable"  # its home does not answer; it is tried again
 
@@ -42,6 +60,17 @@ class DeliveryHold:
     def __init__(self, home: str, job: str) -> None:
         self.home = Home(home)
         self.job = job
+
+
+class _BlockedResults:
+    """The results of one job that wait for a disk, in the order of their turns."""
+
+    def __init__(self) -> None:
+        self.tasks: dict[str, Parents] = {}
+        self.obstacle = ""  # of the latest attempt; '' once one has succeeded
+        self.try_at = 0.0
+        self.trial = ""  # the task that is being tried despite the obstacle
+        self.tried_at = 0.0
 
 
 class DueResults:
@@ -65,6 +94,7 @@ class DueResults:
         # All tasks that are away, even if delivery failed.
         self.away: dict[str, Home] = {}
         self._due: dict[Home, dict[str, Parents]] = {}  # the tasks to deliver, by home
+        self._blocked: dict[Home, dict[str, _BlockedResults]] = {}  # and then by job
         # The tasks that must wait.
         self._held: dict[DeliveryHold, dict[str, Parents]] = {}
         # By task: its home and weight.
@@ -87,6 +117,7 @@ class DueResults:
             if home in self._due and record.state not in UNFINISHED:
                 self._changed[home] = None  # A later task may have overtaken it.
             return
+        self._follow_blocked(record)
         due = self._due.setdefault(home, {})
         pending = due
         for hold, held in self._held.items():
@@ -100,6 +131,39 @@ class DueResults:
         if not due:
             del self._due[home]
         self._changed[home] = None
+
+    def _follow_blocked(self, record: Record) -> None:
+        if not record.setbacks:
+            return
+        jobs = self._blocked.setdefault(record.home, {})
+        blocked = jobs.setdefault(record.label, _BlockedResults())
+        was_blocked = blocked.tasks.pop(record.key, None) is not None
+        if record.key in self.away and record.awaits_disk:
+            blocked.tasks[record.key] = parents_of(record)
+            blocked.obstacle = record.undelivered[len(AWAITS_DISK) :]
+        elif was_blocked and record.brought:
+            blocked.obstacle = ""
+        if not blocked.tasks:
+            del jobs[record.label]
+        if not jobs:
+            del self._blocked[record.home]
+
+    def _blocked_beside(self, record: Record) -> _BlockedResults | None:
+        return self._blocked.get(record.home, {}).get(record.label)
+
+    def obstacle_of(self, record: Record) -> str:
+        """Return why results of a task's job wait for a disk, or ''."""
+        blocked = self._blocked_beside(record)
+        if blocked is None or not (record.label or record.key in blocked.tasks):
+            return ""
+        return blocked.obstacle
+
+    def is_trying(self, record: Record) -> bool:
+        """Return whether such a result has been on its way for a while."""
+        blocked = self._blocked_beside(record)
+        if blocked is None or blocked.trial not in self._under_way:
+            return False
+        return self._owner.now > blocked.tried_at + PAUSE_LEAST_S
 
     def hold(self, home: str, job: str) -> DeliveryHold:
         """Deliver no further result of a job until `release`."""
@@ -118,12 +182,14 @@ class DueResults:
         return {hold.job for hold in self._held}
 
     def _is_due(self, key: str, home: Home) -> bool:
-        pending = (self._due.get(home, {}), *self._held.values())
+        blocked = (each.tasks for each in self._blocked.get(home, {}).values())
+        pending = (self._due.get(home, {}), *self._held.values(), *blocked)
         return any(key in tasks for tasks in pending)
 
     def due_among(self, keys: set[str]) -> set[str]:
         """Return the given tasks whose results have yet to be delivered."""
-        pending = (*self._due.values(), *self._held.values())
+        blocked = (b.tasks for jobs in self._blocked.values() for b in jobs.values())
+        pending = (*self._due.values(), *self._held.values(), *blocked)
         return set().union(*map(keys.intersection, pending))
 
     def on_ghost_attached(self) -> None:
@@ -147,10 +213,25 @@ class DueResults:
                 self._changed[home] = None
         homes = self._changed
         self._changed = {}
-        for home in homes:
+        for home in {**homes, **self._blocked}:
             node = self._local_node(home.node)
-            if node is not None and home in self._due and home not in self._retry_at:
-                self._bring(home, node)
+            if node is None or home in self._retry_at:
+                continue
+            for blocked in list(self._blocked.get(home, {}).values()):
+                self._try_again(blocked, home, node)
+            if home in homes and home in self._due:
+                self._bring(self._due[home], home, node)
+
+    def _try_again(self, blocked: _BlockedResults, home: Home, node: str) -> None:
+        if not blocked.obstacle:
+            self._bring(blocked.tasks, home, node)
+        elif blocked.trial not in self._under_way and self._owner.is_due(
+            blocked.try_at
+        ):
+            blocked.tried_at = self._owner.now
+            blocked.try_at = self._owner.now + PAUSE_LEAST_S
+            blocked.trial = self._bring(blocked.tasks, home, node, is_trial=True)
+            self._owner.turn_by(blocked.try_at)
 
     def _record_winners(self) -> None:
         keys = self._won
@@ -161,18 +242,26 @@ class DueResults:
                 self._queue.change(record.key, "winner", winner)
                 self._owner.turn_by(self._owner.now)
 
-    def _bring(self, home: Home, node: str) -> None:
-        """Start as many deliveries to one home as its limit and the chains allow."""
-        due = self._due[home]
+    def _bring(
+        self, tasks: dict[str, Parents], home: Home, node: str, is_trial: bool = False
+    ) -> str:
+        """Start as many deliveries as the home's limit and the chains allow, or one.
+
+        Returns the last task that it has started, or ''.
+        """
         room = AT_ONCE - sum([w for to, w in self._under_way.values() if to == home])
-        must_wait: dict[Parents, bool] = {(): False}
-        for key, parents in due.items():
-            if room <= 0:
+        awaited: dict[Parents, str | None] = {(): None}
+        behind_blocked = {}
+        last = ""
+        for key, parents in tasks.items():
+            if last if is_trial else room <= 0:
                 break
-            if parents not in must_wait:
-                earlier = self.due_among(self._chains.inheritance(parents).keys)
-                must_wait[parents] = any(self._is_due(each, home) for each in earlier)
-            if key in self._under_way or must_wait[parents]:
+            if parents not in awaited:
+                awaited[parents] = self._awaited_by(parents, home)
+            why = awaited[parents]
+            if why and tasks is self._due.get(home):
+                behind_blocked[key] = why
+            if key in self._under_way or why is not None:
                 continue
             record = self._queue.records[key]
             if not (parents and self._has_overtaken(record)):
@@ -182,6 +271,19 @@ class DueResults:
                 self._under_way[key] = home, weight
                 self._owner.emit(Bring(record, run_key, node))
                 room -= weight
+                last = key
+        for key, why in behind_blocked.items():
+            self._queue.set_undelivered(key, why)
+            self._owner.turn_by(self._owner.now)
+        return last
+
+    def _awaited_by(self, parents: Parents, home: Home) -> str | None:
+        """Return None if no earlier result is due; else why one is blocked, or ''."""
+        earlier = self.due_among(self._chains.inheritance(parents).keys)
+        for blocked in self._blocked.get(home, {}).values():
+            if blocked.obstacle and not earlier.isdisjoint(blocked.tasks):
+                return AWAITS_DISK + blocked.obstacle
+        return "" if any(self._is_due(each, home) for each in earlier) else None
 
     def _has_overtaken(self, record: Record) -> bool:
         """Return whether the end of a task before this one has yet to arrive."""
@@ -206,6 +308,24 @@ class DueResults:
         if outcome is Delivery.DELIVERED:
             self._queue.change(key, "brought", text or HOME)
         elif outcome is Delivery.FAILED:
-            self._queue.change(key, "undelivered", text or "delivery failed")
+            self._queue.set_undelivered(key, text or "delivery failed")
+        elif outcome is Delivery.BLOCKED:
+            self._on_blocked(record, (AWAITS_DISK + text)[:WORDS_CHARS])
         elif outcome is Delivery.LOST and run_key in record.runs:
             self._queue.advance(key, run_key, Phase.UNDONE)
+            self._queue.set_undelivered(key, "")
+
+    def _on_blocked(self, record: Record, why: str) -> None:
+        # A new figure for the lacking room is not worth a write on every comrade.
+        if _FIGURE.sub("", why) != _FIGURE.sub("", record.undelivered):
+            self._queue.set_undelivered(record.key, why)
+        self._follow_blocked(self._queue.records[record.key])
+        blocked = self._blocked_beside(record)
+        now = self._owner.now
+        if blocked is not None and (
+            blocked.trial == record.key or blocked.try_at < now
+        ):
+            took_s = now - blocked.tried_at if blocked.trial == record.key else 0.0
+            pause_s = min(max(PAUSE_FACTOR * took_s, PAUSE_LEAST_S), PAUSE_MOST_S)
+            blocked.trial = ""
+            blocked.try_at = now + pause_s

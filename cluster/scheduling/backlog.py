@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Callable, Iterable, Iterator
 
 import conditions
 from cluster.contents.demand import InputDemand
+from cluster.contents.disk_demand import DiskDemand
 from cluster.contents.inheritance import Chains
 from cluster.contents.inventory import Inventory
 from cluster.contents.traces import Traces
@@ -78,6 +79,7 @@ class Backlog:
         self.inventory = inventory
         self.chains = Chains(queue)
         self.inputs = InputDemand(self.chains)
+        self.disks = DiskDemand()
         self.traces = Traces()
         self.verdicts = Verdicts(self._on_verdict)
         self.requirements: Counter[str] = Counter()  # of the unfinished tasks
@@ -107,6 +109,7 @@ class Backlog:
         """Update the groups after one change of the queue."""
         self.chains.on_change(record, old, new)
         self.inputs.on_change(record, old, new)
+        self.disks.on_change(record, new)
         self.traces.on_change(record, old, new)
         self.verdicts.on_change(record, is_gone=new is None)
         self.groups.on_change(record, old, new)

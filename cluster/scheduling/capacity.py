@@ -124,6 +124,8 @@ class Worker:
         self.memory = facts["memory"]
         self.free_memory = facts["free_memory"]
         self.free_disk = facts["free_disk"]
+        self.free_state = facts["free_state"]
+        self.disk_faults = dict(facts["disk_faults"])
         self.holds = frozenset(facts["holds"])
         self.awaits = frozenset(facts["awaits"])
         self.draining = facts["draining"]

@@ -28,6 +28,7 @@ from math import ceil
 from operator import attrgetter
 from typing import Sequence
 
+from cluster.scheduling.disk_rules import awaited_disk, lacks_room_for_result
 from cluster.scheduling.fallbacks import other_programs, unseen_files
 from cluster.scheduling.pairing import Pairing, Rule
 from cluster.scheduling.verdicts import ELSEWHERE, Finding, full_view_on
@@ -49,7 +50,7 @@ LEASE_TOO_SHORT = "it may take longer than this borrowed node stays"
 # The fields of Needs that no rule reads as they are, or that differ within a job.
 _NOT_ASKED = (
     "conditions files keep_names retries results workspace own_failure submitter typed"
-    " race start data targets"
+    " race start data targets disks"
 )
 _asked = attrgetter(
     *(field for field in Needs._fields if field not in _NOT_ASKED.split()),
@@ -60,7 +61,7 @@ _asked = attrgetter(
 def asks_of(record: Record) -> tuple[object, ...]:
     """Return the needs that rules read. Tasks that differ in them are in two groups."""
     asks: tuple[object, ...] = _asked(record.needs)
-    return asks
+    return (*asks, record.disks)
 
 
 # --- what the rules look at -----------------------------------------------------------
@@ -445,6 +446,13 @@ PACING = (
 LOOKUP = Rule(_is_looking_up, "its programs are being looked up")
 HISTORY = (
     *PACING,
+    Rule(lambda p: p.needs.disks and awaited_disk(p), awaited_disk),
+    Rule(
+        lambda p: p.context.disks.results and lacks_room_for_result(p),
+        "it has no room for more results until they can be delivered",
+        covers_group=_never,
+        covers_job=True,
+    ),
     Rule(
         _suits_a_larger_node,
         lambda p: _short_of_learned(p, p.worker.memory, "there"),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Callable, Iterable, Iterator, Sequence
 
 from cluster.contents.demand import InputDemand
+from cluster.contents.disk_demand import DiskDemand
 from cluster.contents.inventory import Inventory
 from cluster.contents.traces import Traces
 from cluster.scheduling.capacity import Worker
@@ -28,6 +29,7 @@ class RuleContext(Protocol):
     Scheduler implements this. Declare here any attribute of it that a rule needs.
     """
 
+    disks: DiskDemand
     inputs: InputDemand
     inventory: Inventory
     groups: WaitingGroups

@@ -205,6 +205,9 @@ class Placement:
             is_awaited = any(worker.is_securing for worker in self._comrades.values())
             is_due = is_awaited or self._needs_safety(record)
             has_room = scheduler.room.allows_second_copy(record, self._owner.now)
+            caller = scheduler.caller_of(record)
+            if caller and record.needs.reads_in_place:  # Each copy would fail.
+                is_due &= caller.disk_faults.keys().isdisjoint(record.disks)
             self._yielding[job] = not (is_due and has_room)
         return self._yielding[job]
 

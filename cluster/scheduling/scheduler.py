@@ -521,6 +521,8 @@ class Scheduler(Backlog):
         shape = record.group_shape
         if not count or shape is None or self.is_failing(head.worker, record):
             return []
+        if record.label in self.disks.results:  # There may be room for only one more.
+            return []
         group = self.groups.by_shape[shape]
         tasks: Iterable[Record] = group.by_job[job_for_turns(record)].tasks
         if group.shape.is_bulky:

@@ -7,6 +7,7 @@ back, and runs again in a way that cannot fail for the same reason:
     a newer processor     the job avoids the programs that it used there
     a file                the task gets it, from the caller's machine
     the caller's machine  the task waits for it, unless it can do without a view
+    a disk of the caller  the job waits for it (disk_rules.py)
     a withheld file, or a change outside the directory    the job runs only there
     what no view can do   the job avoids that machine's views; after the caller's, all
     room for its files    the task goes where there is more, or gets a machine to itself
@@ -40,6 +41,7 @@ from records.compat import NamedTuple
 from records.ended import TOO_OLD, CauseKind, Ended, Lack, Void, classify
 from records.features import is_older
 from records.record import (
+    DISK,
     FILES,
     NO_EVIDENCE,
     PROGRAMS,
@@ -170,6 +172,8 @@ def _verdict_on_void(
         evidence = Evidence(void=f"it needs {what}, which was not sent", missed=what)
     elif kind in (Lack.CALLER, Lack.CALLERS_FILE, Lack.CALLERS_PROGRAM):
         evidence = _evidence_of_absence(void, grant)
+    elif kind is Lack.DISK:
+        evidence = Evidence(void=what, awaits=DISK)
     elif kind is Lack.NO_VIEW and way_of(grant) is not Way.LOCAL:
         evidence = Evidence(void=what, blame=views_on(machine))
     elif kind in (Lack.HOME, Lack.NO_VIEW):

@@ -164,7 +164,13 @@ class RunKeeper:
             self.check_at = self._owner.now + FOUND_S
             self._owner.emit(Check(clipped(wanted)))
 
-    def on_found(self, holds: Iterable[str], memory: int | None, disk: int) -> None:
+    def on_found(
+        self,
+        holds: Iterable[str],
+        memory: int | None,
+        disk: int,
+        state: int | None = None,
+    ) -> None:
         """Learn which conditions hold here, and what is free (None: all memory)."""
         self._checked = self._asked or frozenset()
         self._asked = None
@@ -178,6 +184,8 @@ class RunKeeper:
             memory = _steady(memory, before)
         self.offer["free_memory"] = memory
         self.offer["free_disk"] = _steady(disk, self.offer["free_disk"])
+        state = disk if state is None else state  # It is on the same disk.
+        self.offer["free_state"] = _steady(state, self.offer["free_state"])
 
     # --- starting and stopping runs, as the records say -------------------------------
 
@@ -479,6 +487,8 @@ def _first_offer(me: Identity, tags: list[str]) -> Offer:
         memory=me.memory,
         free_memory=None,
         free_disk=0,
+        free_state=0,
+        disk_faults=[],
         reserve=me.reserve,
         holds=[],
         meets={},

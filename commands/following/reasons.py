@@ -11,6 +11,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Iterator
 
+from cluster.disk_waits import obstacle_of
 from cluster.scheduling.eligibility import (
     CONDITIONS,
     FAVOUR,
@@ -32,6 +33,7 @@ from cluster.scheduling.halting import is_halted
 from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.verdicts import ELSEWHERE
 from commands.following import fetches, installing, lookup
+from commands.following.awaited_disks import advice_for, job_word
 from commands.following.lookup import title
 from commands.machines.nodes import node_state
 from commands.port.call import Call
@@ -39,7 +41,7 @@ from commands.port.wording import amount, counted, listed
 from commands.software.standard_tools import is_standard
 from conditions import Condition, ConditionKind
 from records.compat import NamedTuple
-from records.ended import HALTED, OUTRUN, CauseKind, classify
+from records.ended import HALTED, OUTRUN, CauseKind, classify, is_repairable
 from records.keys import run_order
 from records.record import (
     LIVING,
@@ -131,7 +133,8 @@ def _outcome(record: Record) -> Iterator[str]:
         yield f"{HALTED}, because another task had failed"
     if record.delivery_error:
         yield "its results were not delivered: " + record.delivery_error
-        yield f"fetch them with: leoronic_get {record.shown} [DEST]"
+        advice = delivery_advice(record)
+        yield advice[0].lower() + advice[1:]
     elif record.is_away:
         yield f"its results are on their way to {record.adder}"
 
@@ -308,8 +311,19 @@ def ending(record: Record) -> str:
         text = f"{name} is {record.state.value}{where}"
     if record.delivery_error:
         text += f"; its results were not delivered: {record.delivery_error}. "
-        text += f"Fetch them with: leoronic_get {record.shown} [DEST]"
+        text += delivery_advice(record)
     return text
+
+
+def delivery_advice(record: Record) -> str:
+    """Say how to get the results of a task whose delivery has failed."""
+    fetch = f"leoronic_get {record.shown} [DEST]"
+    if record.awaits_disk:
+        return advice_for(record, record.delivery_error)
+    if is_repairable(record.delivery_error):
+        again = f"leoronic_retry {job_word(record)}"
+        return f"Fetch them with: {fetch}, or fix that and type: {again}"
+    return f"Fetch them with: {fetch}"
 
 
 def report(call: Call, problems: list[str], state: str = "failed") -> int:
@@ -386,6 +400,9 @@ def _cluster_checks(core: Core, record: Record) -> Iterator[Requirement]:
     for condition in record.needs.conditions:
         check = _condition_check(core, record, condition)
         yield check._replace(is_about_tasks=not condition.kind.is_worker)
+    obstacle = obstacle_of(core, record)
+    if obstacle:
+        yield Requirement("your disks", False, obstacle, is_about_tasks=True)
     yield from _oversized(core, record)
     for worker in islice(core.scheduler.workers.values(), 1):
         for text in _pairing(core, worker, record).objections(PACING):

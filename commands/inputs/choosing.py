@@ -24,6 +24,7 @@ from commands.bash.scanner import MARKER
 from commands.inputs import local_ties, own_logs, slurm_scripts, unkept_status
 from commands.inputs.copy_plan import CallFiles, Copying, CopyPlan, plan_copies
 from commands.inputs.directory_listing import with_index
+from commands.inputs.job_disks import disks_of_directory
 from commands.inputs.outside_paths import OutsidePaths
 from commands.inputs.outside_targets import TargetCollector
 from commands.inputs.outside_versions import (
@@ -54,6 +55,7 @@ from node.view.caller.indexing import VIEWLESS_ENTRIES_MAX, Claims
 from node.workspace.snapshot import Inputs, Snapshot
 from records.compat import NamedTuple
 from records.needs import File, Layer
+from records.noted_disks import Disks, parse_disks
 from records.targets import OutsideTarget, Sharing
 
 # A task with --after lists at most this many names to look for among the results of
@@ -146,6 +148,7 @@ class ChosenInputs(NamedTuple):
     logs: Sequence[str] = ()  # the files to which the call's own output goes
     targets: Sequence[Sequence[OutsideTarget]] = ()  # by row, if any row has some
     outside_results: Collection[str] = ()  # the paths of those that are results
+    disks: Disks = ()
 
 
 def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
@@ -166,8 +169,12 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
     parts = list(plan.parts)
     code = plan.code()
     surveys = []
+    disks = (
+        disks_of_directory(site, tree) if request.no_send or not request.shell else ()
+    )
     if request.shell is not None:
         surveys.append(_survey(site, tree, request, plan, code))
+        disks = disks or surveys[0].disks
         # With an index of the directory, a task can still get any sendable file later.
         if surveys[0].is_listed and not request.is_dry_run:
             shared, *parts = (part.omitting(UNSENDABLE) for part in (shared, *parts))
@@ -197,6 +204,7 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
         copies=stored.copies._replace(in_place=()),
         logs=own_logs.logs_of(request.shell_pid),
         targets=plan.targets.finish(site.state, request.is_map) if has_targets else (),
+        disks=disks,
     )
     yield from stored.later_batches
 
@@ -377,7 +385,6 @@ def parse_reply(fields: Json) -> ChosenInputs:
     """Read ChosenInputs from their JSON form."""
     reply = ChosenInputs(*fields)
     reply = reply._replace(spellings=SpelledPaths(*reply.spellings))
-    reply = reply._replace(copies=CopyPlan(*reply.copies))
     targets = [
         tuple(
             OutsideTarget(path, Sharing(sharing), is_old)
@@ -387,6 +394,9 @@ def parse_reply(fields: Json) -> ChosenInputs:
     ]
     results = {each.path for row in targets for each in row if each.is_result}
     reply = reply._replace(targets=targets, outside_results=results)
+    reply = reply._replace(
+        copies=CopyPlan(*reply.copies), disks=parse_disks(reply.disks)
+    )
     shared = _parse_part(reply.shared)
     parts = list(map(_parse_part, reply.parts))
     return reply._replace(shared=shared, parts=parts, inputs=parse_inputs(reply.inputs))

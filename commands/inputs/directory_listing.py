@@ -11,6 +11,7 @@ import time
 from typing import Mapping
 
 from commands.inputs import outside_paths
+from commands.inputs.job_disks import disks_of_job
 from commands.inputs.nested_calls import inherited
 from commands.port.remote_work import Json, WorkSite
 from commands.software.survey import Survey, keep_profile
@@ -49,7 +50,10 @@ def with_index(
         is_unlisted=claims.words is not None and not index.is_complete,
     )
     return survey._replace(
-        submitter=submitter, files=files, is_listed=index.is_complete
+        submitter=submitter,
+        files=files,
+        is_listed=index.is_complete,
+        disks=disks_of_job(site, tree, claims, index.scope),
     )
 
 

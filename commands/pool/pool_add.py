@@ -7,11 +7,13 @@ of the package that were installed from an earlier release still call them.
 from __future__ import annotations
 
 import hashlib
+from contextlib import suppress
 from typing import TYPE_CHECKING, Iterable
 
 from commands.adding.enqueue import add_to_queue
 from commands.adding.options import Options
 from commands.following import lookup, reasons
+from commands.following.awaited_disks import DiskAwaited
 from commands.following.printing import STDOUT, print_so_far
 from commands.following.task_list import TaskList
 from commands.inputs.choosing import choose_in_batches
@@ -207,7 +209,8 @@ async def _report(call: Call, record: Record) -> bool:
         core.on_result_lost(record.key, run_key)
         call.put("K", printable(f"{record.name} lost {missing[0]}"))
         return False
-    await wait.attend(call, TaskList(call.core.queue.records, [record]), ())
+    with suppress(DiskAwaited):
+        await wait.attend(call, TaskList(call.core.queue.records, [record]), ())
     record = core.queue.records.get(record.key, record)
     ending = printable(reasons.ending(record))
     if record.delivery_error:

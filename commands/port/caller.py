@@ -42,6 +42,7 @@ TYPED_BYTES_MAX = 4096  # a terminal's own limit for a line
 DEFAULT_COLUMNS, DEFAULT_LINES = 80, 24
 MERGED = "m"  # among the terminals: stdout and stderr are one pipe or file
 TOOL = "t"  # likewise: a program such as make or xargs has started the command
+AT_PROMPT = "leoronic__at_prompt"  # is asked for as a variable, which old clients lack
 _OCTAL = re.compile("[0-7]{1,4}")
 
 
@@ -98,6 +99,7 @@ class Caller:
             )
         self._outbox = outbox
         self._inbox = inbox
+        self._is_at_prompt: bool | None = None
 
     def is_terminal(self, descriptor: int) -> bool:
         """Say whether stdin (0), stdout (1) or stderr (2) is a terminal."""
@@ -117,6 +119,12 @@ class Caller:
     def is_interactive(self) -> bool:
         """Whether a person can see a question and type the answer."""
         return self.can_ask and self.is_terminal(0) and self.is_terminal(2)
+
+    async def is_at_prompt(self) -> bool:
+        """Say whether the call was typed at an interactive shell's prompt."""
+        if self._is_at_prompt is None:
+            self._is_at_prompt = self.can_ask and await self.has_variable(AT_PROMPT)
+        return self._is_at_prompt
 
     def stdin(self) -> Reply:
         """Ask for the caller's standard input."""

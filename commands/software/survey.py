@@ -28,6 +28,7 @@ from node.software.system import processor_features
 from records.checks import canonical
 from records.compat import NamedTuple
 from records.needs import File
+from records.noted_disks import Disks
 from records.record import SMALL_BYTES
 from records.submitter import (
     ARCHITECTURE,
@@ -86,6 +87,7 @@ class Survey(NamedTuple):
     unkept_status: str = ""  # words that ask for what a file's copy lacks, as -atime
     warnings: Sequence[str] = ()  # about the code that it runs
     is_for_processor: bool = False  # It builds with a flag such as -march=native.
+    disks: Disks = ()  # ChosenInputs has them too
 
 
 def parse_survey(fields: Json) -> Survey:

@@ -472,7 +472,7 @@ def with_inputs(needs: Needs, recipe: Recipe, reply: ChosenInputs, index: int) -
     is_large = reply.copies.is_large or needs.piece is not None
     data = LargeData(is_large, tuple(divisible), stored.unlisted_bytes)
     needs = needs._replace(
-        files=(*stored.files, *files), workspace=workspace, data=data
+        files=(*stored.files, *files), workspace=workspace, data=data, disks=reply.disks
     )
     if needs.targets:  # It is a retry.
         results = reply.outside_results

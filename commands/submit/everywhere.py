@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from commands.adding.enqueue import add_to_queue
 from commands.following import lookup, reasons
+from commands.following.awaited_disks import DiskAwaited
 from commands.following.gaps import Gaps, OutputUnavailable
 from commands.following.printing import BOTH, read_piece
 from commands.following.task_list import TaskList
@@ -66,6 +67,9 @@ async def _collect(call: Call, records: list[Record], problems: list[str]) -> in
                 ended = call.core.queue.records.get(record.key, record)
                 gaps.note(ended, await _print_labelled(call, ended))
                 reading.on_printed(ended)
+    except DiskAwaited as awaited:
+        call.core.delete(keys)
+        raise Refused(f"this run is cancelled, because {awaited.obstacle}") from None
     except (Cancelled, Refused):  # The caller has left, or a task can never start.
         call.core.delete(keys)
         raise

@@ -24,6 +24,7 @@ from commands.submit.notifying import Notification
 from commands.submit.resuming import Continuation, EarlierTasks
 from commands.submit.steps import announce, give_hint, print_dry_run
 from commands.tasks import wait
+from commands.tasks.redelivery import prepare_to_continue
 from node.contents.delivery_notes import backup_in
 from records.record import UNFINISHED, Label, Record, State
 
@@ -56,6 +57,8 @@ async def map_(call: Call) -> int:
     home = building.home_of(call, options)
     prefix = building.name_prefix(sweep.command, home)
     earlier = await _earlier_tasks(call, options, prefix, home)
+    if "--dry-run" not in options:
+        await prepare_to_continue(call, earlier.tasks)
     sweep, built, continuation = await _build(call, options, sweep, earlier)
     continuation, label = await _choose_job(call, options, sweep, continuation, prefix)
     del earlier, sweep

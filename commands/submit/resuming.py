@@ -130,6 +130,8 @@ def _has_local_copy(call: Call) -> bool:
 def _is_unattended(call: Call, label: str) -> bool:
     keys = call.core.queue.labels.get(label, ())
     unwaited = call.unwaited
+    if label in call.core.scheduler.disks.results:
+        return True
     return any(key in unwaited or lookup.is_open(call.core, key) for key in keys)
 
 

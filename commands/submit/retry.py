@@ -7,7 +7,8 @@ from typing import Iterable, Sequence
 
 from cluster.scheduling.halting import is_halted, mark_for_call
 from commands.adding import enqueue
-from commands.following import lookup
+from commands.following import causes, lookup
+from commands.following.awaited_disks import job_word, waiting_message
 from commands.following.task_list import TaskList
 from commands.inputs import chosen_files, report
 from commands.inputs.choosing import InputRequest
@@ -21,6 +22,7 @@ from commands.port.remote_work import SiteUnreachable
 from commands.port.wording import counted, listed
 from commands.software.survey import Shell
 from commands.submit import building, machine_check, variables
+from commands.tasks.redelivery import DiskStates, deliver_again
 from node.software import profile
 from records.compat import NamedTuple
 from records.digests import is_in_place
@@ -57,22 +59,33 @@ async def retry(call: Call) -> None:
     Tasks of leoronic_run, leoronic_map and leoronic_add get their input files as
     they are now, so a script that you have fixed is used.
 
+    Results that could not be delivered are tried again, and their tasks are not
+    repeated. If another disk is mounted in place of the job's, it is accepted.
+
     --same-files   use the stored input files instead
     """
     options, words = call.parse(1, ANY_NUMBER, "same-files")
-    records = await (_all_failed(call) if "all" in words else _chosen(call, words))
+    named = [] if "all" in words else [await lookup.select(call, w) for w in words]
+    disks = DiskStates(call)
+    repaired = await _repair(call, named, disks)
+    records = await (_chosen(call, named, repaired) if named else _all_failed(call))
+    readable = await _with_disks(call, records, disks)
     await _check_pieces(call, records)
-    renewed = {} if "same-files" in options else await _read_inputs(call, records)
+    renewed = {} if "same-files" in options else await _read_inputs(call, readable)
     await _check_in_place(call, [r for r in records if r.key not in renewed])
     tasks = []
     mark = mark_for_call(call.core.queue)
     for record in records:
         needs = renewed.get(record.key) or _stored_needs(call, record)
+        if record.key not in renewed:
+            needs = needs._replace(disks=await disks.accepted(record))
         if needs.halt:
             needs = needs._replace(halt=mark)
         task = NewTask(record.command, needs, home=record.home, value=record.value)
         tasks.append(enqueue.as_retry(call.core, task, record))
         await call.checkpoint()
+    if repaired and not tasks:
+        return
     next_step = _next_step(tasks, records)  # Adding empties the list.
     await enqueue.add_and_print_ids(call, tasks)
     if call.caller.is_terminal(2) or any(record.label for record in records):
@@ -82,6 +95,60 @@ async def retry(call: Call) -> None:
         if State.FAILED in lookup.newest_tries(call, keys).states():
             job = records[0].label.name
             call.err(f"that was one task. For its job's others: leoronic_retry {job}")
+
+
+async def _repair(call: Call, named: list[TaskList], disks: DiskStates) -> set[str]:
+    """Accept the present disks, and repeat failed deliveries: of some tasks, or all.
+
+    Returns the keys of the tasks for which that is all there is to do.
+    """
+    core = call.core
+    pending = {*core.deliveries.away, *(r.key for r in core.scheduler.unfinished)}
+    keys = [key for tasks in named for key in tasks.keys if key in pending]
+    keys = keys if named else sorted(pending)
+    repaired = set()
+    waiting: dict[str, Record] = {}  # by obstacle
+    for record in await lookup.load(call, keys):
+        accepted = await disks.accepted(record)
+        if accepted != record.disks and record.key in core.queue.records:
+            core.queue.accept_disks(record.key, accepted)
+            repaired.add(record.key)
+        waiting[await disks.absence(record)] = record
+        await call.checkpoint()
+    if repaired:
+        await call.sync()
+        call.err(f"the disk that is mounted now serves {counted(len(repaired))}")
+    tried = await deliver_again(call, keys)
+    delivered = sum(bool(record.brought) for record in tried)
+    failed = lookup.listing(call, [each for each in tried if each.delivery_error])
+    if delivered:
+        call.err(f"delivered the results of {counted(delivered)}")
+    elif len(tried) > len(failed):
+        call.err(f"{tried[0].adder} will try again to deliver the results")
+    await causes.report_failures(call, failed)
+    for absence in filter(None, () if failed else waiting):
+        call.err(waiting_message(waiting[absence], absence))
+    return repaired.union(r.key for r in tried if r.awaits_disk or not r.delivery_error)
+
+
+async def _with_disks(
+    call: Call, records: list[Record], disks: DiskStates
+) -> list[Record]:
+    """Return the tasks whose disks are there. The others keep their stored inputs."""
+    readable = []
+    others: dict[str, str] = {}
+    for record in records:
+        absence = await disks.absence(record)
+        if absence and record.needs.reads_in_place:
+            again = f"Once that has passed, type: leoronic_retry {job_word(record)}"
+            raise Refused(f"{absence}. {again}", nothing_added=True)
+        if absence:
+            others.setdefault(absence, record.shown)
+        else:
+            readable.append(record)
+    for absence, shown in others.items():
+        call.err(f"using the stored input files of {shown}: {absence}")
+    return readable
 
 
 def _next_step(tasks: list[NewTask], records: list[Record]) -> str:
@@ -106,13 +173,16 @@ async def _failed(call: Call, tasks: TaskList) -> list[Record]:
     return [each for each in found if each.state is State.FAILED or is_halted(each)]
 
 
-async def _chosen(call: Call, words: Sequence[str]) -> list[Record]:
+async def _chosen(
+    call: Call, named: list[TaskList], repaired: set[str]
+) -> list[Record]:
     """Return the tasks that are named one by one, and the failed ones of jobs."""
     chosen: dict[str, Record] = {}
-    for word in words:
-        tasks = await lookup.select(call, word)
+    for tasks in named:
         if len(tasks) == 1:
             records = [lookup.retry_of(call.core, tasks[0]) or tasks[0]]
+            if records[0].key in repaired and records[0].state is not State.FAILED:
+                call.line(records.pop().shown)  # A script may wait for the printed id.
         else:
             records = await _failed(call, tasks)
         chosen.update((record.key, record) for record in records)

@@ -116,6 +116,8 @@ async def _without_watched(call: Call, keys: list[str]) -> list[str]:
 def _objection(core: Core, record: Record, is_named: bool, is_forced: bool) -> str:
     """Say why a finished task must stay, or return ""."""
     discard = f"discard them with: leoronic_clean --force {record.shown}"
+    if record.awaits_disk and not is_forced:
+        return f"its results wait for a disk. Bring that back, or {discard}"
     if record.delivery_error and not is_forced:
         fetch = f"Fetch them with: leoronic_get {record.shown} [DEST]"
         return f"its results were not delivered. {fetch}, or {discard}"

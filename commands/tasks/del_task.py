@@ -91,7 +91,7 @@ class _Deletion:
         )
 
     def _unfinished(self, keys: Iterable[str]) -> list[str]:
-        return [key for key in keys if lookup.is_open(self._core, key)]
+        return [key for key in keys if _is_pending(self._call, key)]
 
     async def _delete(self, keys: list[str]) -> None:
         if keys:
@@ -115,7 +115,8 @@ async def del_task(call: Call) -> int:
     single: Record | None = None  # the only task that was named
     is_asked = "all" in words and "yes" not in options
     if "all" in words:
-        chosen = list(call.core.scheduler.unfinished)
+        away = await lookup.load(call, list(call.core.deliveries.away))
+        chosen = [*call.core.scheduler.unfinished, *(r for r in away if r.awaits_disk)]
         if chosen and is_asked:
             await _confirm(call, chosen)
         keys = [record.key for record in chosen]
@@ -123,7 +124,7 @@ async def del_task(call: Call) -> int:
         keys = []
         for found in await matches(call, words, problems):
             keys += found.records.keys
-            if set(found.records.states()).isdisjoint(UNFINISHED):
+            if not any(_is_pending(call, key) for key in found.records.keys):
                 problems.append(_already_finished(found))
             if not found.job and len(words) == 1:
                 single = found.records[0]
@@ -136,6 +137,15 @@ async def del_task(call: Call) -> int:
     if single and (words == ["last"] or call.caller.is_terminal(2)):
         call.err(lookup.rest_of_job(call.core, single, "del_task"))
     return code
+
+
+def _is_pending(call: Call, key: str) -> bool:
+    """Return whether a task is unfinished, or its results wait for a disk."""
+    core = call.core
+    is_away = key in core.deliveries.away
+    return lookup.is_open(core, key) or (
+        is_away and core.queue.records[key].awaits_disk
+    )
 
 
 def _tell(call: Call, deleted: Ownership, count: int) -> None:

@@ -8,8 +8,10 @@ from __future__ import annotations
 import os
 
 from commands.following import lookup, reasons
+from commands.following.task_list import TaskList
 from commands.port.call import Call
 from commands.port.errors import Refused
+from commands.tasks.redelivery import deliver_again
 from node.contents.delivery_notes import DELIVERED
 from node.delivery.delivery import DeliveryStatus
 from records.record import Record, State
@@ -27,17 +29,28 @@ async def get(call: Call) -> int:
     name, *given = call.parse(1, 2)[1]
     directory = os.path.abspath(call.path("".join(given) or "."))
     chosen = await lookup.select(call, name)
-    fetched = failed = 0
+    delivered = await _deliver_waiting(call, chosen, directory)
+    fetched = len(delivered)
+    failed = 0
     for number, record in enumerate(chosen, 1):
         call.progress(f"fetching the files of task {number} of {len(chosen)}")
         record = await _settled(call, record, directory)
         await call.checkpoint()
-        if record.result_manifest()[1]:
+        if record.result_manifest()[1] and record.key not in delivered:
             fetched += 1
             failed += not await _fetch(call, record, directory)
     if not fetched:
         raise Refused(f"{reasons.ending(chosen[0])}, and has left no files")
     return 1 if failed else 0
+
+
+async def _deliver_waiting(call: Call, chosen: TaskList, directory: str) -> set[str]:
+    """Let results arrive that would do so in a moment, and not become NAME.1."""
+    core = call.core
+    away = chosen.among(core.deliveries.away)
+    due = (r for r in away if r.home.directory == directory and core.is_coming(r))
+    tried = await deliver_again(call, [record.key for record in due])
+    return {record.key for record in tried if record.brought}
 
 
 async def _settled(call: Call, record: Record, directory: str) -> Record:
@@ -48,6 +61,8 @@ async def _settled(call: Call, record: Record, directory: str) -> Record:
         record = core.queue.records.get(record.key, record)
         if record.state is State.DELETED and record.living() and core.now < deadline:
             await call.wait_for_change(deadline)
+        elif record.awaits_disk:
+            return record
         elif core.is_coming(record) and record.home.directory == directory:
             await call.wait_for_change(core.now + STOPPING_S)
         else:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from commands.following import lookup, printing, reasons
+from commands.following.awaited_disks import DiskAwaited
 from commands.following.gaps import Gaps
 from commands.following.lookup import title
 from commands.following.printing import Streams
@@ -107,6 +108,9 @@ def _name_of(records: TaskList) -> str:
 async def _print_to_the_end(call: Call, records: TaskList, streams: Streams) -> int:
     try:
         await attend(call, lookup.listing(call).add_from(records), streams)
+    except DiskAwaited:  # The output is complete even if the results have to wait.
+        if any(lookup.is_open(call.core, key) for key in records.keys):
+            raise
     except WrongOutput as error:
         call.err(str(error))
         return error.code

@@ -12,6 +12,7 @@ from commands.following import (
     reasons,
     uncollected,
 )
+from commands.following.awaited_disks import DiskWait
 from commands.following.collisions import Collisions
 from commands.following.gaps import Gaps
 from commands.following.lookup import is_awaited, title
@@ -220,7 +221,7 @@ async def attend(
     Meanwhile print their `streams`, one task after the other. Return the tasks that
     failed, were deleted or could not deliver. Raise Refused if the rest cannot start,
     and WrongOutput if all succeeded but an output is missing, or a replaced run has
-    left a part on stdout.
+    left a part on stdout. Raise DiskAwaited if some have waited too long for a disk.
 
     Tasks are removed from `remaining` as they finish. Those still in it on return were
     unfinished at the deadline.
@@ -244,7 +245,11 @@ async def attend(
     if notes.file and not (remaining or notes.flaws()):
         notes.file.settle(call, has_failures=State.FAILED in failures.states())
     await notes.programs.report()
-    notes.conclude(has_failures=bool(failures or remaining))
+    refusal = notes.disks.refusal
+    notes.conclude(has_failures=bool(failures or remaining or refusal))
+    if refusal is not None:
+        await causes.report_failures(call, failures)
+        raise refusal
     return failures
 
 
@@ -271,7 +276,10 @@ async def _follow(
         notes.summary.watch()
         version = core.queue.version
         record = printing.newest(core, remaining[-1])
-        is_finished = not is_awaited(core, record)
+        is_given_up = await notes.disks.gives_up(record)
+        if is_given_up and streams and record.state is State.WAITING:
+            break  # The output must have no gap.
+        is_finished = is_given_up or not is_awaited(core, record)
         printer = printer or printer_of(record)
         printer.follows_failure = bool(failures)
         if notes.has_same_errors(record):
@@ -282,12 +290,13 @@ async def _follow(
             continue
         is_unchanged = version == core.queue.version
         is_all_printed = printer.is_complete or (is_unchanged and not has_printed)
-        if is_finished and is_all_printed and not is_awaited(core, record):
+        is_finished &= is_given_up or not is_awaited(core, record)
+        if is_finished and is_all_printed:
             remaining.drop_last()
             notes.report(record, printer)
             printer = None
             is_batching = bool(streams) and len(remaining) >= BATCH_FROM_TASKS
-            if reasons.is_unsuccessful(record):
+            if reasons.is_unsuccessful(record) and not is_given_up:
                 failures.append(record)
             await call.checkpoint()
         elif has_printed or not is_unchanged:
@@ -304,7 +313,8 @@ async def _follow(
             await call.sleep(BATCH_S)
         else:
             poll_at = printer.poll_at if streams and record.living() else NEVER
-            await call.wait_for_change(min(until, progress.due_at, poll_at))
+            due_at = min(until, progress.due_at, notes.disks.due_at, poll_at)
+            await call.wait_for_change(due_at)
     call.bookmark.place = None
     return failures
 
@@ -351,6 +361,7 @@ class Notes:
     def __init__(self, call: Call, unread: UnreadOutputs, summary: Summary) -> None:
         self.summary = summary
         self.file: output_files.NotedFile | None = None  # which gets the outputs
+        self.disks = DiskWait(call)
         self.gaps = Gaps()
         self.programs = ProgramNotes(call)
         self.earlier_flaws: Sequence[str] = ()  # `flaws` from before an update

@@ -3,7 +3,7 @@
 The node reports them like any other content, so they are planned, sent and passed on in
 the same way. It takes no lock, lease or link. Instead it looks at the file before it
 reads, and after each piece (reference_checks.py). Once a file has changed, the content
-is reported as gone.
+is reported as gone. While its disk is away, reading raises DiskAway instead.
 
 Everything here may block, also on the user's disk.
 """
@@ -18,11 +18,13 @@ from hashlib import sha256
 from typing import BinaryIO, Callable, Iterable, Iterator, Sequence
 
 from leoronic.inputs.file_status import hides_edits, is_undisturbed, stamp_of
+from node.contents.disk_presence import UNCONNECTED, NeededDisks
 from node.contents.reference_checks import LOOKS_MAX, TOUCHED, ReferenceChecks
 from node.contents.references import ManifestOutline, Reference, ReferenceTable
 from node.contents.seen_bytes import SeenBytes
 from node.disk import PIECE_BYTES, open_unblocked
 from node.errors import FileChanged
+from node.kernel.mounts import mount_table
 from records.digests import is_in_place
 
 # These say nothing about whether a file has changed.
@@ -39,6 +41,7 @@ class Originals:
         on_changed: Callable[[str, str], object],
     ) -> None:
         self.table = ReferenceTable(home)
+        self.disks = NeededDisks()
         self.checks = ReferenceChecks(self.table)
         # All that it knows of and that records name -> the size, or 0 if unreadable.
         self.sizes: dict[str, int] = {}
@@ -127,12 +130,12 @@ class Originals:
             raise self._changed(digest, digest)  # The table was damaged.
         if not references:
             raise FileNotFoundError(errno.ENOENT, "a stored file is missing", digest)
+        mounts = mount_table()
         for reference in references:
             try:
                 status = self.checks.readable(reference)
             except OSError as error:
-                if error.errno in OUR_FAULTS:
-                    raise
+                self._raise_if_passing(reference.path, error)
                 continue
             if status is not None:
                 if not reference.owner:  # Its disk may have been plugged in again.
@@ -140,7 +143,18 @@ class Originals:
                 if not is_undisturbed(reference.latest, status):
                     reference = self.table.reloaded(reference)
                 return reference, status
+        for reference in references:
+            self.disks.check_around(reference.path)
+        if mount_table() is not mounts:  # Its disk may have come back just now.
+            return self.locate(digest)
         raise self._changed(digest, references[-1].path)
+
+    def _raise_if_passing(self, path: str, error: OSError) -> None:
+        if error.errno in OUR_FAULTS:
+            raise error
+        self.disks.check_around(path)
+        if error.errno in UNCONNECTED and self.disks.disks:
+            raise BlockingIOError(errno.EAGAIN, error.strerror)
 
     # --- reading ----------------------------------------------------------------------
 
@@ -250,10 +264,12 @@ class Originals:
 
     @contextmanager
     def _blaming(self, digest: str, path: str) -> Iterator[None]:
-        """Take a file that cannot be read for one that is gone."""
+        """Take a file that cannot be read from its disk for one that is gone."""
+        mounts = mount_table()
         try:
             yield
         except OSError as error:
-            if error.errno in OUR_FAULTS:
-                raise
+            self._raise_if_passing(path, error)
+            if mount_table() is not mounts:
+                raise BlockingIOError(errno.EAGAIN, TOUCHED) from None
             raise self._changed(digest, path) from None

@@ -14,6 +14,7 @@ from leoronic.inputs.tree import as_task_sees
 from node.contents import confinement, permissions, sqlite_files
 from node.contents.confinement import is_inside
 from node.contents.delivery_notes import abridged
+from node.contents.disk_presence import DiskHold
 from node.contents.filesystem import set_mode
 from node.contents.manifest import LARGE_BYTES, Entry, Manifest, Reach
 from node.delivery.conflicts import Action, Origin
@@ -52,6 +53,7 @@ class Arrival:
         self.is_outside = is_outside
         self.notes = list(manifest.notes)
         self.problems = list(manifest.problems)
+        self.disks = DiskHold()  # those of its Staging
         self.is_whole = True  # false once an entry has been left out
         # What an interrupted delivery of this run has placed, by path in the result.
         self.earlier = site.journal.of_run(origin.run) if overwrite else {}

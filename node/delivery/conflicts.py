@@ -55,6 +55,7 @@ class Origin(NamedTuple):
     replaceable: Sequence[str] = ()  # earlier results outside; see records/targets.py
     line: str = ""  # its command
     named: Sequence[str] = ()  # its directory and the paths in its line, all absolute
+    is_repeat: bool = False  # An earlier attempt may have placed a part of the result.
 
 
 class Occupant(NamedTuple):

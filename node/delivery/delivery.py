@@ -18,7 +18,7 @@ import time
 from contextlib import closing, contextmanager, suppress
 from enum import Enum
 from functools import partial
-from typing import Callable, Iterator, Sequence
+from typing import Callable, Iterable, Iterator, Sequence
 
 from leoronic.inputs.tree import real_path, view_root
 from node.contents.content_store import (
@@ -28,6 +28,7 @@ from node.contents.content_store import (
     digest_of,
 )
 from node.contents.delivery_notes import abridged, join_notes, listed, make_report
+from node.contents.disk_presence import DiskAway, DiskHold, may_pass
 from node.contents.filesystem import make_directories, missing_directories
 from node.contents.manifest import BadManifest, Manifest, Source
 from node.delivery import single_copies
@@ -52,12 +53,14 @@ from node.view.directory_index import parse_index
 from node.view.writes.outside_writes import OutsideWrites
 from node.workspace.loading import load_manifest
 from records.compat import NamedTuple
-from records.ended import HOME_IS_GONE, RESULT_CHANGED
+from records.ended import HOME_IS_ABSENT, HOME_IS_GONE, RESULT_CHANGED
+from records.noted_disks import UNMOUNTED, Disk, Disks, parse_disks
 from records.units import format_size
 
 ATTEMPTS = 6  # then the result counts as lost; its worker may be restarting meanwhile
 JOBS_MAX = 20  # The delivered bytes are counted for this many recent jobs.
 PAUSE_S = 2.0  # between two attempts
+REFUSED = "a disk has refused "  # is followed by a path and an error
 
 
 class DeliveryStatus(Enum):
@@ -65,6 +68,7 @@ class DeliveryStatus(Enum):
 
     DELIVERED = "delivered"
     FAILED = "failed"  # The destination did not take all of it.
+    BLOCKED = "blocked"  # A disk is away or full, so it should be tried again later.
     LOST = "lost"  # No node has it.
     UNREACHABLE = "unreachable"  # It should be tried again later.
 
@@ -90,6 +94,8 @@ class DeliveryRequest(NamedTuple):
     origin: Origin
     # Whether the store may refer to the delivered files instead of keeping copies.
     is_lasting: bool = False
+    disks: Disks = ()  # Nothing is written at the mount points of those that are away.
+    was_blocked: bool = False
 
 
 class Deliveries:
@@ -157,11 +163,12 @@ class Deliveries:
     async def serve(self, stream: Stream) -> None:
         """Serve Service.DELIVER."""
         head, _, small = (await stream.read_all()).partition(b"\n")
-        their_now_ns, (*fields, origin_fields, is_lasting) = json.loads(head)
-        origin = Origin(*origin_fields)
+        their_now_ns, fields = json.loads(head)
+        request = DeliveryRequest(*fields)
+        origin = Origin(*request.origin)
         added_ns = origin.added_ns + time.time_ns() - their_now_ns  # by our own clock
-        request = DeliveryRequest._make(
-            [*fields, origin._replace(added_ns=added_ns), is_lasting]
+        request = request._replace(
+            origin=origin._replace(added_ns=added_ns), disks=parse_disks(request.disks)
         )
         status, text = await self._deliver_here(request, small or None)
         stream.end(json.dumps([status.value, text]).encode("ascii"))
@@ -214,7 +221,8 @@ class Deliveries:
         """Add a result's size to its job's total, and return that total."""
         job = request.origin.job
         if job and request.overwrite:
-            size += self._delivered.pop(job, 0)
+            counted = self._delivered.pop(job, 0)
+            size = max(counted, size) if request.was_blocked else counted + size
             self._delivered[job] = size
             for oldest in list(self._delivered)[:-JOBS_MAX]:
                 del self._delivered[oldest]
@@ -237,11 +245,35 @@ class Deliveries:
     def _place(
         self, request: DeliveryRequest, source: Source | None, is_moved: bool = False
     ) -> Steps[DeliveryOutcome]:
-        """In the directory's thread: place a result."""
+        """In the directory's thread: place a result, unless a disk is away."""
+        try:
+            with closing(DiskHold()) as hold:
+                hold.add(_disks_of(request, [request.directory]))
+                outcome = yield from self._try_placing(request, source, is_moved, hold)
+                if outcome.status is DeliveryStatus.DELIVERED:
+                    hold.check()
+                else:
+                    hold.try_out()
+        except DiskAway as away:
+            is_absent = away.fault == UNMOUNTED and not os.path.isdir(request.directory)
+            text = words(away) + (HOME_IS_ABSENT if is_absent else "")
+            outcome = DeliveryOutcome(DeliveryStatus.BLOCKED, text)
+        if outcome.status is DeliveryStatus.BLOCKED and not request.overwrite:
+            return outcome._replace(status=DeliveryStatus.FAILED)
+        return outcome
+
+    def _try_placing(
+        self,
+        request: DeliveryRequest,
+        source: Source | None,
+        is_moved: bool,
+        hold: DiskHold,
+    ) -> Steps[DeliveryOutcome]:
+        """Place a result, and add the disks that it touches to a hold."""
+        purpose = "" if request.overwrite else "get"
         try:
             top = _destination(request)
-            self._stale.remove_listed(request.directory)
-            with self._staging(request, "" if request.overwrite else "get") as staging:
+            with self._staging(request, purpose, hold) as staging:
                 manifest = load_manifest(
                     source or self._manifest(request, staging, top)
                 )
@@ -249,6 +281,8 @@ class Deliveries:
                     manifest = result_of_full_view(manifest)
                 if not request.overwrite:
                     manifest = gathered(manifest)
+                hold.add(_disks_of(request, _paths_of(manifest, top)))
+                self._stale.remove_listed(request.directory, staging.files())
                 self._stale.remove_of_result(top, manifest, request.origin, staging)
                 placement = ResultPlacement(
                     self._site, top, manifest, request.origin, request.overwrite
@@ -259,7 +293,7 @@ class Deliveries:
                     # If this fails, --mirror must keep the files that were moved there.
                     if manifest.outside:
                         yield from self._place_outside(
-                            request, manifest, placement, staging.link
+                            request, manifest, placement, staging
                         )
                     yield from placement.steps(staging)
         except ContentUnavailable as error:
@@ -267,20 +301,14 @@ class Deliveries:
                 text = RESULT_CHANGED.format(error.changed)
                 return DeliveryOutcome(DeliveryStatus.FAILED, text)
             return DeliveryOutcome(DeliveryStatus.LOST)
+        except DiskAway:
+            raise
         except (OSError, BadManifest) as error:
-            return DeliveryOutcome(
-                DeliveryStatus.FAILED, f"{request.directory}: {words(error)}"
-            )
-        placement.problems += _barred_removals(request.origin, placement.not_removed)
-        if placement.problems:
-            first, *others = placement.problems + placement.notes
-            if first.endswith(os.strerror(errno.ENOSPC)):
-                first += _shortage(top, manifest, placement)
-            return DeliveryOutcome(DeliveryStatus.FAILED, join_notes([first, *others]))
-        return DeliveryOutcome(
-            DeliveryStatus.DELIVERED,
-            make_report(placement.notes, placement.not_removed),
-        )
+            problem = f"{request.directory}: {words(error)}"
+            if may_pass(error):
+                return DeliveryOutcome(DeliveryStatus.BLOCKED, REFUSED + problem)
+            return DeliveryOutcome(DeliveryStatus.FAILED, problem)
+        return _outcome_of(placement, request.origin, manifest, top)
 
     @contextmanager
     def _referring_to_files(
@@ -305,7 +333,7 @@ class Deliveries:
         request: DeliveryRequest,
         manifest: Manifest,
         inside: ResultPlacement,
-        link: Callable[[str, str], bool],
+        beside: Staging,
     ) -> Steps[None]:
         """Place the new files outside the directory, and add them to the report."""
         origin = request.origin
@@ -317,9 +345,9 @@ class Deliveries:
         placement = ResultPlacement(
             self._site, root, part, origin, overwrite=True, is_outside=True
         )
-        with self._staging(request, "outside") as staging:
+        with self._staging(request, "outside", beside.disks) as staging:
             self._stale.remove_of_result(root, part, origin, staging)
-            staging.link = link
+            staging.link = beside.link
             try:
                 yield from placement.steps(staging)
             finally:
@@ -328,6 +356,7 @@ class Deliveries:
                 )
         inside.notes[:0] = [*outside_notes(part), *placement.notes]
         inside.problems += placement.problems
+        inside.obstacle = placement.obstacle
 
     def _rules(self, request: DeliveryRequest) -> OutsideWrites | None:
         """Return where a job may write outside; None if no node has its index."""
@@ -344,23 +373,30 @@ class Deliveries:
         return None
 
     @contextmanager
-    def _staging(self, request: DeliveryRequest, purpose: str) -> Iterator[Staging]:
+    def _staging(
+        self, request: DeliveryRequest, purpose: str, hold: DiskHold
+    ) -> Iterator[Staging]:
         # No result can contain a name that follows from its own digest.
         name = f"{purpose} {request.origin.run} {request.manifest[1]}"
         journal = self._site.journal
         prefix = prefix_of(name)
         note = partial(journal.note_staging, request.directory, prefix)
+        staging = Staging(name, partial(self._copies, request.holders), note)
         try:
-            with Staging(name, partial(self._copies, request.holders), note) as staging:
+            with staging:
+                staging.disks = hold
+                staging.checks_room = request.was_blocked
                 yield staging
         finally:
-            journal.end_staging(request.directory, prefix)
+            if staging.has_files and not any(hold.unmounted()):
+                journal.end_staging(request.directory, prefix)
 
     def _manifest(self, request: DeliveryRequest, staging: Staging, top: str) -> str:
         """Return the path of a large manifest: in the store, or else staged."""
         digest = request.manifest[1]
         if os.path.exists(self._contents.path(digest)):
             return self._contents.path(digest)
+        staging.check_room(request.manifest[0], top)
         path = staging.path(top, -1)
         staging.stage_content(digest, path)
         return path
@@ -386,6 +422,38 @@ class Deliveries:
             yield from stream.pieces()
         finally:
             self._loop.call_soon(stream.close)
+
+
+def _paths_of(manifest: Manifest, top: str) -> Iterator[str]:
+    yield from (f"{top}/{path}" for path in manifest.entries)
+    yield from ("/" + path for path in manifest.outside)
+
+
+def _disks_of(request: DeliveryRequest, paths: Iterable[str]) -> set[Disk]:
+    """Return the noted disks that some paths lead to."""
+    found: set[Disk] = set()
+    for path in paths:
+        if len(found) == len(request.disks):
+            break
+        real = real_path(path)
+        found.update(disk for disk in request.disks if disk.has(real))
+    return found
+
+
+def _outcome_of(
+    placement: ResultPlacement, origin: Origin, manifest: Manifest, top: str
+) -> DeliveryOutcome:
+    problems = placement.problems + _barred_removals(origin, placement.not_removed)
+    if not problems:
+        report = make_report(placement.notes, placement.not_removed)
+        return DeliveryOutcome(DeliveryStatus.DELIVERED, report)
+    first = placement.obstacle or problems[0]
+    if first.endswith(os.strerror(errno.ENOSPC)):
+        first += _shortage(top, manifest, placement)
+    if placement.obstacle:
+        return DeliveryOutcome(DeliveryStatus.BLOCKED, REFUSED + first)
+    notes = join_notes([first, *problems[1:], *placement.notes])
+    return DeliveryOutcome(DeliveryStatus.FAILED, notes)
 
 
 def _barred_removals(origin: Origin, paths: list[str]) -> list[str]:

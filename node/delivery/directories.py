@@ -101,7 +101,11 @@ class Directories:
             self._report(Action.CONFINE if is_barred else Action.YIELD, entry, full)
             if _is_directory(full):
                 return full
+        arrival.disks.check()
         os.mkdir(full, 0o700)
+        if any(arrival.disks.unmounted()):  # It may be beneath the mount point.
+            os.rmdir(full)
+            arrival.disks.check()
         self._created.add(entry.path)
         arrival.changed_folders.update([full, os.path.dirname(full)])
         return full

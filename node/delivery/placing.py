@@ -11,7 +11,8 @@
 A renamed file is under its name whole or not at all. After a crash at any point,
 placing the result again completes it without making a second copy of such a file. A
 file that fails does not stop the others, but from then on nothing is replaced without a
-backup.
+backup. If it has failed for want of room, only new files are placed, and the rest waits
+for the next attempt.
 
 Everything here may block, so it runs in a thread.
 """
@@ -31,6 +32,7 @@ from leoronic.inputs.tree import real_path
 from node.contents import permissions, sqlite_files
 from node.contents.confinement import LINKS_RULE, has_no_exit, stays_inside
 from node.contents.delivery_notes import listed
+from node.contents.disk_presence import may_pass
 from node.contents.filesystem import set_mode, set_time, status_of
 from node.contents.manifest import (
     Entry,
@@ -109,6 +111,7 @@ class ResultPlacement:
         self.notes = arrival.notes
         self.problems = arrival.problems
         self.not_removed: list[str] = []
+        self.obstacle = ""  # the first of the problems that may pass by itself
         self.files = arrival.files
         self._directories = Directories(arrival)
         self._times: dict[str, int] = {}
@@ -126,10 +129,12 @@ class ResultPlacement:
     def steps(self, staging: Staging) -> Steps[None]:
         """Place the result. Each yield gives paths that the caller must sync.
 
-        If it raises ContentUnavailable, no file has been replaced.
+        If it raises ContentUnavailable, no file has been replaced. It may also raise
+        DiskAway.
         """
         arrival = self._arrival
         manifest = self._arrival.manifest
+        arrival.disks = staging.disks
         changes = self._repository_changes()
         apart = {path for change in changes for path in change.entries}
         entries = [
@@ -147,10 +152,12 @@ class ResultPlacement:
         self._times = self._local_times()
         # Repositories come first. If one is left as it is, files that the task has
         # stashed in it are not there, so replacing them needs backups.
-        for change in changes:
+        for change in () if self.obstacle else changes:
             entries += self._commit_repository(change, staging)
         # New files come first: one of them may hold what a replaced input held.
         for each in sorted(staged, key=lambda each: bool(each.entry.base)):
+            if self.obstacle and os.path.lexists(each.destination):
+                continue
             with self._noting_problems(each.entry):
                 with arrival.site.locked(each.destination):
                     self._commit(each, staging)
@@ -201,10 +208,18 @@ class ResultPlacement:
 
     @contextmanager
     def _noting_problems(self, entry: Entry) -> Iterator[None]:
+        self._arrival.disks.check()
         try:
             yield
         except (OSError, RecursionError) as error:  # in an endless chain of links
             self.problems.append(f"{self._arrival.shown(entry.path)}: {words(error)}")
+            self._note_obstacle(error)
+
+    def _note_obstacle(self, error: Exception) -> None:
+        """Note whether the latest problem may pass. Raises DiskAway."""
+        self._arrival.disks.try_out()
+        if self._arrival.overwrite and may_pass(error):
+            self.obstacle = self.obstacle or self.problems[-1]
 
     # --- repositories -----------------------------------------------------------------
 
@@ -242,6 +257,7 @@ class ResultPlacement:
                     self._write(entry, change.staged[path], staging)
         except (OSError, RecursionError) as error:
             self._withhold(change, words(error))
+            self._note_obstacle(error)
             return False
         return True
 
@@ -321,12 +337,23 @@ class ResultPlacement:
             arrival.note_placed(earlier.path)
             arrival.note(earlier.note)
             return []
-        if entry.is_large and not arrival.overwrite and has_entry(destination, entry):
+        if self._may_be_there(entry, destination) and has_entry(destination, entry):
             arrival.expect(entry, destination)
             arrival.note_placed(destination)
             return []
         self._write(entry, temporary, staging)
         return [StagedEntry(entry, temporary, destination, is_behind_link)]
+
+    def _may_be_there(self, entry: Entry, destination: str) -> bool:
+        """Return whether an equal file at its destination is enough for an entry.
+
+        A full disk may have kept an earlier attempt from writing the journal.
+        """
+        arrival = self._arrival
+        if not arrival.overwrite:
+            return entry.is_large
+        is_new = arrival.origin.is_repeat and entry.version != entry.base
+        return is_new and arrival.site.journal.at(destination) is None
 
     def _write(self, entry: Entry, temporary: str, staging: Staging) -> None:
         try:

@@ -11,10 +11,11 @@ from contextlib import closing, suppress
 from hashlib import sha256
 from typing import BinaryIO, Callable, Generator, Iterable
 
+from node.contents.disk_presence import DiskHold, room_at
 from node.contents.filesystem import PART_PREFIX, create_private, write_all
 from node.contents.manifest import BadManifest, Entry, Kind, Manifest
 from node.delivery.syncing import SYNC_EACH_MAX
-from node.disk import discard, start_flushing
+from node.disk import discard, no_space, start_flushing
 from node.errors import FileChanged, words
 from records.compat import NamedTuple
 
@@ -67,6 +68,9 @@ class Staging:
         # Given a digest and a path, links the stored content there instead of copying
         # it, and returns whether it could.
         self.link: Callable[[str, str], bool] = lambda digest, path: False
+        self.disks = DiskHold()  # of the destination
+        # After a full disk, a file is not even fetched until it fits.
+        self.checks_room = False
         self._changed = ""
         self._folders: set[str] = set()
         self._pending: dict[str, None] = {}  # an ordered set of paths
@@ -95,9 +99,21 @@ class Staging:
         elif entry.is_large and self.link(entry.digest, path):
             self._pending[path] = None
         elif entry.is_large:
+            self.check_room(entry.size, os.path.dirname(path))
             self.stage_content(entry.digest, path)
         elif not self._write(_inline(manifest, entry), entry.digest, path):
             raise ContentUnavailable(entry.path)
+
+    @property
+    def has_files(self) -> bool:
+        """Whether any folder may have had one of its files."""
+        return bool(self._folders)
+
+    def check_room(self, size: int, folder: str) -> None:
+        """With `checks_room`, raise OSError unless so many bytes fit into a folder."""
+        room = room_at(folder) if self.checks_room else None
+        if room is not None and room < size:
+            raise no_space()
 
     def stage_content(self, digest: str, path: str) -> None:
         """Write a content, from the first node that has an intact copy."""
@@ -118,10 +134,12 @@ class Staging:
         self._pending[path] = None
         try:
             with closing(pieces), create_temporary(path) as file:
+                self.disks.check()
                 written = sha256()
                 for piece in self._until_error(pieces):
                     written.update(piece)
                     write_all(file.fileno(), piece)
+                    self.disks.check()
                 if len(self._pending) <= SYNC_EACH_MAX:
                     start_flushing(file.fileno(), 0, file.tell())
         except OSError:

@@ -16,7 +16,7 @@ import os
 import time
 from contextlib import suppress
 from functools import lru_cache
-from typing import Iterable
+from typing import Container, Iterable
 
 from leoronic.inputs.tree import real_path
 from node.contents.filesystem import PART_PREFIX
@@ -37,12 +37,16 @@ class StaleTemporaries:
         self._started_ns = time.time_ns()
         self._temporaries_in = lru_cache(LISTINGS_MAX)(_temporaries_in)
 
-    def remove_listed(self, directory: str) -> None:
-        """Clear up after all deliveries to a directory that the journal knows."""
+    def remove_listed(self, directory: str, own: Container[str]) -> None:
+        """Clear up after all deliveries to a directory that the journal knows.
+
+        The `own` files of the present delivery stay.
+        """
         abandoned = self._journal.abandoned_staging(directory)
         for prefix, folder in abandoned:
             names = self._temporaries_in(folder)
-            _remove(f"{folder}/{name}" for name in names if name.startswith(prefix))
+            paths = (f"{folder}/{name}" for name in names if name.startswith(prefix))
+            _remove(path for path in paths if path not in own)
         for prefix in {prefix for prefix, _ in abandoned}:
             self._journal.end_staging(directory, prefix)
 

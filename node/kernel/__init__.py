@@ -9,7 +9,7 @@ No other module of a node uses ctypes or ioctl.
     heap             returning free memory to the kernel
     inotify          noticing what happens to files
     load             counters of the processor, memory, disk and network
-    mounts           where the mounted file systems come from
+    mounts           the mounted file systems, and where they come from
     namespaces     * entering namespaces, and mounting a view in them
     parent         * the program that starts each task's bash
     process_memory * reading another process's memory

@@ -1,11 +1,114 @@
-"""Where the file systems of this machine come from."""
+"""The file systems that are mounted on this machine, and where they come from."""
 
 from __future__ import annotations
 
 import os
+import select
+import threading
+from contextlib import suppress
+from typing import Mapping
 
 from leoronic.inputs.remote_mounts import unescaped
 from node.kernel.resources import read_kernel_file
+from records.compat import NamedTuple
+
+O_PATH = 0o10000000  # Some builds of Python lack the name.
+BY_UUID = "/dev/disk/by-uuid"
+DEVICES = "/sys/dev/block"
+
+
+class Mount(NamedTuple):
+    """A row of the kernel's table."""
+
+    number: int  # It is reused once nothing refers to the mount.
+    parent: int
+    device: str  # MAJOR:MINOR
+    root: str
+    point: str
+    kind: str
+    source: str
+
+
+def _read_mounts(process: str = "self") -> list[Mount]:
+    mounts = []
+    text = os.fsdecode(read_kernel_file(f"/proc/{process}/mountinfo"))
+    for line in text.split("\n")[:-1]:
+        first, _, second = line.partition(" - ")
+        number, parent, device, root, point = first.split(" ")[:5]
+        kind, source = second.split(" ")[:2]
+        numbers = int(number), int(parent)
+        mounts.append(Mount(*numbers, device, root, unescaped(point), kind, source))
+    return mounts
+
+
+class _MountTable:
+    """Reads this process's table only if the kernel has announced a change."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._changes = select.poll()
+        self._is_open = False
+        self._mounts: dict[int, Mount] = {}
+
+    def read(self) -> Mapping[int, Mount]:
+        """Return the top mount at each point, by number. This asks no disk.
+
+        The answer is the same object for as long as nothing is mounted or unmounted.
+        """
+        with self._lock:
+            if not self._is_open:
+                with suppress(OSError):
+                    table = os.open("/proc/self/mountinfo", os.O_RDONLY)
+                    self._changes.register(table, select.POLLPRI)
+                    self._is_open = True
+                self._mounts = {}
+            if self._changes.poll(0) or not self._mounts:
+                mounts = _read_mounts()
+                covered = {(each.parent, each.point) for each in mounts}
+                tops = (m for m in mounts if (m.number, m.point) not in covered)
+                self._mounts = {each.number: each for each in tops}
+            return self._mounts
+
+
+mount_table = _MountTable().read
+
+
+def mount_of(fd: int) -> Mount | None:
+    """Return the mount of an open file, unless it has been unmounted or covered."""
+    _, found, rest = read_kernel_file(f"/proc/self/fdinfo/{fd}").partition(b"mnt_id:")
+    return mount_table().get(int(rest.split()[0])) if found else None
+
+
+def uuid_of(mount: Mount, fd: int) -> str:
+    """Return what tells the disk of an open file from others, or ''. Raises OSError."""
+    if mount.kind in ("ext2", "ext3", "ext4"):  # Others derive this from the device.
+        return f"{os.statvfs(fd).f_fsid:x}"
+    if mount.source.startswith("/dev/"):
+        device = os.path.realpath(unescaped(mount.source))
+        with suppress(FileNotFoundError, PermissionError):
+            for name in sorted(os.listdir(BY_UUID)):
+                if os.path.realpath(f"{BY_UUID}/{name}") == device:
+                    return name
+    return ""
+
+
+def is_unplugged(mount: Mount) -> bool:
+    """Return whether a mount has outlived its device."""
+    if mount.device.startswith("0:") or not os.path.isdir(DEVICES):
+        return False
+    return not os.path.lexists(f"{DEVICES}/{mount.device}")
+
+
+def write_out(point: str) -> None:
+    """Sync the file system at a mount point. Raises OSError if a write has failed."""
+    from node.kernel.namespaces import call
+
+    with suppress(PermissionError):
+        fd = os.open(point, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            call("syncfs", fd)
+        finally:
+            os.close(fd)
 
 
 def boot_id() -> str:
@@ -17,18 +120,13 @@ def mount_sources() -> dict[str, str]:
     """Return, by mount point, texts that are equal where the same files are mounted."""
     sources = {}
     machine = boot_id()
-    for line in os.fsdecode(read_kernel_file("/proc/self/mountinfo")).splitlines():
-        first, _, second = line.partition(" - ")
-        device, root, point = first.split(" ")[2:5]
-        kind, source = second.split(" ")[:2]
-        is_remote = ":" in source or source.startswith("//")
-        where = source if is_remote else f"{machine} {device}"
-        sources[unescaped(point)] = f"{kind.rstrip('4')} {where} {root}"
+    for mount in _read_mounts():
+        is_remote = ":" in mount.source or mount.source.startswith("//")
+        where = mount.source if is_remote else f"{machine} {mount.device}"
+        sources[mount.point] = f"{mount.kind.rstrip('4')} {where} {mount.root}"
     return sources
 
 
 def mounted_devices(process: str = "self") -> dict[str, str]:
     """Return the device at each mount point that a process has."""
-    lines = os.fsdecode(read_kernel_file(f"/proc/{process}/mountinfo")).split("\n")
-    rows = (line.split(" ", 5) for line in lines[:-1])
-    return {unescaped(row[4]): row[2] for row in rows}
+    return {mount.point: mount.device for mount in _read_mounts(process)}

@@ -144,6 +144,17 @@ def _alias(source: str, point: str) -> None:
     call("mount", source, point, None, MS_BIND, None)
 
 
+def _pin(point: str) -> None:
+    """Keep a disk at its mount point here, even if it is unmounted elsewhere."""
+    fd = os.open(point, O_PATH)
+    try:
+        source = f"/proc/self/fd/{fd}"
+        call("mount", None, source, None, MS_SLAVE, None)  # It must be a mount.
+        _bind(source, point)
+    finally:
+        os.close(fd)
+
+
 def _pivot(root: str, old: str) -> None:
     call("pivot_root", root, root + old)
     os.chdir("/")
@@ -169,6 +180,8 @@ def _take_steps(steps: list[list[str]], held: list[int]) -> None:
             lent = []
         elif verb == "lend":
             lent = _lend(held, *paths)
+        elif verb == "pin":
+            _pin(*paths)
         elif verb == "detach":
             _detach(*paths)
         else:

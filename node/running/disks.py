@@ -40,6 +40,7 @@ class Inspection(NamedTuple):
     reclaimable: int = 0
     oom_kills: int = 0
     memory: int = 0
+    free_state: int | None = None  # if the state directory is on another disk
 
 
 class Evictor(Protocol):
@@ -215,4 +216,6 @@ class DiskWatch:
             self._counted_at = clock()
         free_disk = free_bytes(".") + reclaimable
         oom_kills = resources.oom_kills()
-        return Inspection(free_memory, free_disk, reclaimable, oom_kills, memory)
+        is_shared = self._store.shares_disk_with(self._work)
+        state = None if is_shared else free_bytes(self._state)
+        return Inspection(free_memory, free_disk, reclaimable, oom_kills, memory, state)

@@ -15,5 +15,6 @@ A way is a part that is passed in (`RunWay` in node/running/interfaces.py):
 
 piped_input.py adds a piece of a file to any of these, as standard input, and
 direct_writes.py notices what a run writes straight to its caller's disks.
+callers_disks.py voids a run if one of those disks goes away or fills up.
 local_runs.py has the state of runs, and judging.py the last two steps.
 """

@@ -155,8 +155,6 @@ class DummyWay:
     def _lay_out(self, received: ReceivedResults | None) -> Layout:
         """In the thread: add what was fetched, and dummies for all the rest."""
         job = self._job
-        if job.is_local:
-            self._directory.slot.disks.hold(job.disks([self._record]))
         layout = self._directory.lay_out(received)
         self._is_unsent_result = layout.is_unsent
         if not (job.index.is_complete or job.index.withheld):

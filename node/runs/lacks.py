@@ -11,6 +11,7 @@ from node.view.entries import (
     CHANGED,
     FORBIDDEN,
     FOREIGN,
+    NO_DISK,
     SET_ID,
     TOO_LARGE,
     TOUCHED,
@@ -55,6 +56,8 @@ def void_by_denial(
     if why == AWAY:
         text = f"it needs {shown}, and {record.adder} does not answer"
         return Void(_lack_of_answer(path, scope), text)
+    if why == NO_DISK:
+        return Void(Lack.DISK, f"it needs {shown}, whose disk is away")
     if why == CHANGED:
         text = f"{shown} has changed since the task was added"
         return Void(_lack_of_version(path, text, record, scope), text)

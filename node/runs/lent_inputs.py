@@ -18,11 +18,12 @@ from typing import Collection, Iterator, Mapping
 
 from leoronic.inputs.file_status import hides_edits, is_as_written, is_undisturbed
 from node.contents.content_store import ContentStore
+from node.contents.disk_presence import DiskAway
 from node.contents.filesystem import status_of
 from node.contents.manifest import Entry
 from node.contents.references import Reference
 from node.contents.unsent_versions import has_unsent_version
-from node.errors import FileChanged
+from node.errors import FileChanged, words
 from node.futures import NEVER
 from node.kernel.file_calls import ask_served_version
 from node.running.interfaces import FinishedRun
@@ -144,6 +145,8 @@ class LentInputs:
         for path, entry in self._named_by(record):
             try:
                 self._contents.originals.locate(entry.digest)
+            except DiskAway as away:
+                return Void(Lack.DISK, words(away))
             except BlockingIOError:
                 return void_by_touch(path, record)
             except FileChanged:

@@ -11,6 +11,7 @@ import os
 from contextlib import suppress
 from typing import Sequence
 
+from node.contents.disk_presence import DiskAway
 from node.errors import FileChanged, words
 from node.futures import spawn
 from node.running.interfaces import (
@@ -78,6 +79,8 @@ class PipedInput:
         name = self._piece.name
         if isinstance(error, FileChanged):
             return Void(Lack.VERSION, INPUT_CHANGED.format(name))
+        if isinstance(error, DiskAway):
+            return Void(Lack.DISK, words(error))
         if isinstance(error, BlockingIOError):
             return void_by_touch(name, self._record)
         return Void(Lack.VERSION, f"its piece of {name} is unreadable: {words(error)}")

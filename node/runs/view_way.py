@@ -174,7 +174,7 @@ class ViewWay:
         needs = self._record.needs
         others = (run.record for run in islice(self._runs, 1, job.batch_length))
         tasks = [self._record, *takewhile(partial(may_follow, self._record), others)]
-        directory.slot.disks.hold(job.disks(tasks))
+        directory.slot.disks.hold_around(job.index.scope.directory)
         if received is None:
             self._layers = InputLayers.if_suitable(directory, job, self._way, tasks)
         if self._layers is not None:

@@ -32,6 +32,7 @@ SET_ID = "set-id"  # Such a program cannot work in a view; see privileged.py.
 FOREIGN = "foreign"  # The server says this of a program for another architecture.
 TOO_LARGE = "too large"  # The server says this of a listing.
 UNFOLLOWED = "unfollowed"  # a link of the directory into a mount that hung at the add
+NO_DISK = "no disk"  # Its disk is away for now.
 AWAY = "away"  # There was no answer.
 
 

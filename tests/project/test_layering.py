@@ -31,7 +31,7 @@ LAYERS = {
         working
         base attachment clairvoyance
         core ghostcore
-        departure job_ends""",
+        departure job_ends disk_waits""",
     "node": """advice
         __init__ disk errors futures log loop patterns program terminal text tls
         packed_json remembered version wire
@@ -64,6 +64,7 @@ LAYERS = {
         setup manual
         boot borrow""",
     "roles": """result_locations job_answers interims idle_memory kept_copies
+        disk_faults
         deliveries node_files output_readers gauges machine_sharing shared_inputs
         starting import_steps updating node_requests
         job_watch notices notice_services

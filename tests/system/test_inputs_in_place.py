@@ -310,9 +310,10 @@ def test_a_library_may_be_on_another_kind_of_disk(caller, kind):
     assert (code, out) == (0, sums(*files.values())) and IN_PLACE in err, err
 
 
+@pytest.mark.extra
 @pytest.mark.parametrize("folder, values", [(".", "disk/?"), ("disk", "?")])
 @in_ways(Way.LOCAL, Way.FULL, Way.PLAIN)
-def test_tasks_fail_while_their_disk_is_unplugged(caller, folder, values):
+def test_tasks_wait_while_their_disk_is_unplugged(caller, folder, values):
     files, disk = library(caller.top / "device"), caller.folder / "disk"
     disk.mkdir()
     plug_in = "mount", "--bind", str(caller.top / "device"), str(disk)
@@ -320,15 +321,12 @@ def test_tasks_fail_while_their_disk_is_unplugged(caller, folder, values):
     with stopped_worker(caller):
         caller.check(f"{LATER} 'md5sum <{{}}; :' -- {values}", caller.folder / folder)
         run("umount", "--lazy", str(disk))
-    code, _, err = caller.sh("leoronic_wait job")
-    assert code == 1 and CHANGED in err
-    assert set(caller.node.states().values()) == {"failed"}
+    until("it says so", lambda: "is not mounted" in caller.sh("leoronic_why job")[1])
+    assert "failed" not in caller.node.states().values()
     run(*plug_in)
     try:
-        again = "leoronic_retry --same-files job >&2; leoronic_wait job"
-        assert caller.check(again + "; leoronic_get_output job") == sums(
-            *files.values()
-        )
+        out = caller.check("leoronic_wait job; leoronic_get_output job")
+        assert out == sums(*files.values())
     finally:
         run("umount", "--lazy", str(disk))
 

@@ -17,6 +17,7 @@ from collections import OrderedDict
 from typing import TYPE_CHECKING, Awaitable, Callable, Mapping, Sequence
 
 from node.contents.seen_bytes import SeenBytes
+from node.kernel.mounts import mount_table
 from node.links.streams import Stream
 from node.loop import Loop
 from node.view import entries
@@ -24,12 +25,14 @@ from node.view.caller import indexing
 from node.view.caller.confirming import confirm
 from node.view.caller.file_source import FileSource, Requester, SourceSite
 from node.view.caller.job_queries import JobQueries
+from node.view.caller.served_disks import served_from
 from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import read_index
 from node.view.entries import Denied, FileRow, parse_absolute, parse_row
 from node.view.places import descent
 from node.view.view_frames import join_message, with_length
 from records.checks import DIGEST, flag, mapping, sequence, string
+from records.noted_disks import parse_disks
 
 if TYPE_CHECKING:
     from node.view.packs.pack_service import PackService
@@ -57,9 +60,6 @@ def answer(
     holders: OrderedDict[str, Sequence[str]],
 ) -> bytes:
     """In a thread: answer a node. Raises KeyError or ValueError for a bad request."""
-    requester = Requester(
-        string(request["job"]), entries.whole(request["since"]), node == HOME
-    )
     kind = request["ask"]
     if kind == "several":
         parts = [{**request, **mapping(each)} for each in sequence(request["requests"])]
@@ -67,32 +67,49 @@ def answer(
             raise ValueError("those are too many requests")
         answers = (answer(source, part, node, holders) for part in parts)
         return join_message({}, b"".join(map(with_length, answers)))
+    path = string(request.get("path", source.scope.directory))
+    is_about_path = kind not in ("confirm", "note")
+    disks = parse_disks(request.get("disks", ())) if is_about_path else ()
     try:
-        if kind in ("list", "look up", "examine"):
-            return _list(source, requester, request)
-        if kind == "read":
-            return _read(source, requester, request, node, holders)
-        if kind == "compare":
-            return _compare(source, requester, request)
-        if kind in ("confirm", "note"):
-            rows = mapping(request["read"]).items()
-            read = {parse_absolute(path): parse_row(row) for path, row in rows}
-            found = confirm(source, requester, request) if kind == "confirm" else {}
-            changed = set(sequence(found.get("changed", [])))
-            source.note_read(
-                requester, {p: read[p] for p in read if changed.isdisjoint(descent(p))}
-            )
-            seen = mapping(request.get("seen", {})).items()
-            source.note_seen(requester, [(p, read[p], string(s)) for p, s in seen])
-            return join_message(found)
-        if kind == "take":
-            needed, optional = (
-                list(map(string, sequence(request[name])))
-                for name in ("needed", "optional")
-            )
-            return join_message(source.take(requester, needed, optional)._asdict())
+        with served_from(disks, path, string(kind), source.disks):
+            return _answer_one(source, request, node, holders)
     except Denied as denial:
         return join_message({"denied": denial.why, "path": denial.path})
+
+
+def _answer_one(
+    source: FileSource,
+    request: Mapping[str, object],
+    node: str,
+    holders: OrderedDict[str, Sequence[str]],
+) -> bytes:
+    requester = Requester(
+        string(request["job"]), entries.whole(request["since"]), node == HOME
+    )
+    kind = request["ask"]
+    if kind in ("list", "look up", "examine"):
+        return _list(source, requester, request)
+    if kind == "read":
+        return _read(source, requester, request, node, holders)
+    if kind == "compare":
+        return _compare(source, requester, request)
+    if kind in ("confirm", "note"):
+        rows = mapping(request["read"]).items()
+        read = {parse_absolute(path): parse_row(row) for path, row in rows}
+        found = confirm(source, requester, request) if kind == "confirm" else {}
+        changed = set(sequence(found.get("changed", [])))
+        source.note_read(
+            requester, {p: read[p] for p in read if changed.isdisjoint(descent(p))}
+        )
+        seen = mapping(request.get("seen", {})).items()
+        source.note_seen(requester, [(p, read[p], string(s)) for p, s in seen])
+        return join_message(found)
+    if kind == "take":
+        needed, optional = (
+            list(map(string, sequence(request[name])))
+            for name in ("needed", "optional")
+        )
+        return join_message(source.take(requester, needed, optional)._asdict())
     raise ValueError("that is not a request")
 
 
@@ -270,7 +287,7 @@ class FileService:
         """Return the answers for an index. Raises OSError or ValueError."""
         self._loop.timers[self.forget] = self._loop.clock() + IDLE_S
         source = self._sources.get((digest, is_outer))
-        if source is None:
+        if source is None or source.mounts is not mount_table():
             for key in [k for k in self._sources if not self._queries.may_need(k[0])]:
                 del self._sources[key]
             await self._find(digest, size)

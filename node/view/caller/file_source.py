@@ -32,6 +32,7 @@ from node.contents.content_store import ContentStore
 from node.contents.seen_bytes import SeenBytes
 from node.disk import open_unblocked
 from node.errors import FileChanged, InputError
+from node.kernel.mounts import mount_table
 from node.view import entries, places
 from node.view.caller import indexing
 from node.view.caller.added_inodes import AddedInodes
@@ -98,6 +99,8 @@ class FileSource:
         self._index = index
         self._scope = index.scope
         self._site = site
+        self.disks = site.contents.originals.disks
+        self.mounts = mount_table()  # What it remembers holds only with these.
         self._exposure = Exposure(index.scope, site.own, _relayed(index, site))
         self._note_links(index.scope.directory, index.rows())
         self._above_withheld: set[str] = set()  # These stay listed, even if ignored.

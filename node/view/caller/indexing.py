@@ -195,7 +195,7 @@ def make_index(
         names = AddedNames(state).store(found, tree.top) if found.keys() - {TOP} else ""
         if claims.entries_max < ENTRIES_MAX and not only_top:
             walk.follow(links[:ENTRIES_MAX])
-    named = {*walk.targets, *_expanded(claims.outside, tree.top, home)}
+    named = {*walk.targets, *expanded(claims.outside, tree.top, home)}
     if claims.outer is not None:
         named.add(view_root(tree.top) + claims.outer.directory.rstrip("/"))
     present = sorted(filter(os.path.exists, named))[:NAMED_MAX]
@@ -220,7 +220,7 @@ def make_index(
         consent=claims.consent._replace(opened=opened),
         own=own,
         spelled=_spelled(
-            _expanded(claims.spelled, tree.top, home), present, tree.top, sources
+            expanded(claims.spelled, tree.top, home), present, tree.top, sources
         ),
         caseless=_caseless([tree.top, *sorted(set(map(os.path.dirname, present)))]),
         is_in_git=any(os.path.exists(f"{f}/.git") for f in places.descent(tree.top)),
@@ -305,7 +305,8 @@ def _is_owned(path: str) -> bool:
     return bool(os.geteuid()) and os.access(path, os.W_OK)
 
 
-def _expanded(names: Iterable[str], top: str, home: str) -> Iterator[str]:
+def expanded(names: Iterable[str], top: str, home: str) -> Iterator[str]:
+    """Yield the paths without links that some names and patterns stand for."""
     for name in names:
         is_in_home = (name + "/").startswith("~/")
         path = home + name[1:] if is_in_home else os.path.join(top, name)

@@ -773,7 +773,7 @@ class Mirror:
     ) -> None:
         self._asked.difference_update(names)
         if "denied" in head:
-            if head["denied"] == AWAY:
+            if head["denied"] in (AWAY, entries.NO_DISK):
                 self.absences += 1
             self._denied.update(
                 dict.fromkeys(names, Denied(string(head["denied"]), path))

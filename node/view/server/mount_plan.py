@@ -81,7 +81,9 @@ class MountPlanner:
         """Return the plan for the directory alone."""
         staying = {} if is_local else {path: path for path in scope.scratch_in_code()}
         steps, points = self._inside(scope)
-        likenesses = self._make_points([scope.directory], ())
+        disks = {point for point in scope.mounts if is_within(scope.directory, point)}
+        is_away = is_local and not disks <= mount_sources().keys()
+        likenesses = self._make_points([scope.directory], (), may_create=not is_away)
         root = likenesses.pop("/", "")
         for folder, likeness in likenesses.items():
             steps += [*_filling(folder, likeness), ["bind", likeness, folder]]
@@ -150,14 +152,15 @@ class MountPlanner:
         return [step], frozenset(descent(state))
 
     def _make_points(
-        self, folders: Iterable[str], links: Sequence[str]
+        self, folders: Iterable[str], links: Sequence[str], may_create: bool = True
     ) -> dict[str, str]:
         """Create directories and links; return the likenesses that this has needed."""
         likenesses: dict[str, str] = {}
         for path in (*folders, *links):
             for each in descent(path):
                 is_link = each == path and path in links
-                if not self._create(each, is_link):
+                is_allowed = may_create or os.path.isdir(each)
+                if not (is_allowed and self._create(each, is_link)):
                     parent = os.path.realpath(os.path.dirname(each))
                     if parent not in likenesses:
                         likenesses[parent] = self._likeness_of(parent)

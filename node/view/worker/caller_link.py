@@ -20,6 +20,7 @@ from node.view.view_frames import Head, split_message, take_messages
 from records.checks import sequence, string
 from records.compat import NamedTuple
 from records.needs import File
+from records.noted_disks import Disks
 
 SILENCE_S = 20.0  # A broken link is noticed much sooner.
 STORING_S = 3600.0  # The caller is silent while it stores whole files.
@@ -34,6 +35,7 @@ class JobClaim(NamedTuple):
     job: str
     since_ns: int
     is_outer: bool = False  # It is about what the job has inherited; see NestedLink.
+    disks: Disks = ()
 
 
 class CallerLink:
@@ -61,6 +63,7 @@ class CallerLink:
             "job": claim.job,
             "since": claim.since_ns,
             "outer": claim.is_outer,
+            "disks": claim.disks,
         }
 
     async def ask(self, request: Head) -> tuple[Head, bytes]:

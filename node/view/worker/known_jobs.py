@@ -11,9 +11,7 @@ from node.view.directory_index import DirectoryIndex
 from node.view.entries import FileRow
 from node.view.worker.caller_link import CallerLink, NestedLink
 from node.view.worker.withheld_inputs import WithheldInputs
-from node.workspace.held_disks import JobDisks
 from records.needs import File
-from records.record import Record
 
 BATCH_FIRST = 16
 MODE_BITS = {
@@ -62,19 +60,10 @@ class KnownJob:
         self.batch_length = BATCH_FIRST  # the most tasks that its next batch here gets
         self.small_files: Sequence[File] | None = None  # once they have been fetched
         self.is_local = False  # This node sees the same files as the submitter.
-        self._disks: JobDisks | None = None
+        self.has_disks = False  # Its add has noted some.
         self.entries: dict[str, Entry] = {}  # for dummies, made once
         self.withheld = WithheldInputs()  # for a plain workspace at home
         self.amendment = Amendment({})  # for views; that of the latest run
-
-    def disks(self, tasks: Sequence[Record]) -> set[str]:
-        """In a thread: return the mount points that some tasks keep busy here."""
-        if self._disks is None:
-            scope = self.index.scope
-            others = (*scope.named, *scope.written, *scope.spelled)
-            self._disks = JobDisks(scope.directory, others if self.is_local else ())
-        own = tasks if self.is_local else ()
-        return self._disks.points_for(f.name for task in own for f in task.needs.files)
 
 
 def _row_of(entry: Entry) -> FileRow | None:

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Callable
 from node.contents.manifest import Entry
 from node.futures import LoopFuture, spawn
 from node.kernel import processes
+from node.kernel.mounts import mount_table
 from node.running.interfaces import LackRecorder
 from node.view import abilities
 from node.view.caller.file_service import HOME, FileService
@@ -29,6 +30,7 @@ from records.checks import sequence, string
 from records.compat import NamedTuple, Protocol
 from records.ended import Lack
 from records.needs import File
+from records.noted_disks import Disks
 from records.record import Record
 from records.submitter import DIRECTORY_NAME
 from records.ways import Way
@@ -117,6 +119,7 @@ class CallersView:
         self._spare: list[SentBegin] = []
         self._denials = 0
         self._on_end = on_end
+        self.mounts = mount_table()
         self.process = parts.servers.start(ids, self._on_message)
         self._loop = parts.loop
         self._unmounts = UnmountWatch(parts.loop, self.process.pid, self._on_disk_kept)
@@ -220,9 +223,10 @@ class ViewKeeper:
         self.service = FileService(
             parts.loop, parts.site, self._find_index, parts.config.view, parts.queries
         )
-        self._jobs: dict[tuple[str, str, int, int, int], KnownJob] = {}
+        self._jobs: dict[tuple[str, str, int, int, int, Disks], KnownJob] = {}
         self._latest_index: tuple[str, DirectoryIndex | None] = ("", None)
         self._views: dict[object, CallersView] = {}  # by caller and ids
+        self._outdated = 0  # how often the servers so far have been left to end
         self._view_of: dict[BatchInView, CallersView] = {}
 
     async def find(self, file: File, node: str) -> bool:
@@ -261,7 +265,8 @@ class ViewKeeper:
         since_ns = 0 if needs.queue_conditions else submitter.listed_us * 1000
         # A view must not mix the parts of a file with a copy that has arrived since.
         copies = sum(each in parts.site.contents.held for each in needs.data.divisible)
-        key = file.digest, record.label, submitter.listed_us, since_ns, copies
+        disks = record.disks
+        key = file.digest, record.label, submitter.listed_us, since_ns, copies, disks
         if key in self._jobs and self._jobs[key].is_outdated:
             del self._jobs[key]
         if key not in self._jobs:
@@ -271,9 +276,10 @@ class ViewKeeper:
                 path = parts.site.contents.path(file.digest)
                 index = await self._loop.in_thread(read_index, path)
                 self._latest_index = file.digest, index
-            claim = JobClaim(file, record.label, since_ns)
+            claim = JobClaim(file, record.label, since_ns, disks=disks)
             job = self._jobs.setdefault(key, self._new_job(record, index, claim))
             job.is_local = submitter.site == abilities.site()
+            job.has_disks = bool(disks)
         job = self._jobs[key] = self._jobs.pop(key)
         for old in list(self._jobs)[:-JOBS_MAX]:
             del self._jobs[old]
@@ -332,7 +338,11 @@ class ViewKeeper:
         if obstacle and not (obstacle == abilities.NO_LISTENER and way is Way.LOCAL):
             raise OSError(f"it cannot mount a view: {obstacle}")
         ids = (scope.uid, scope.gid) if way is Way.FULL else ids
-        key = run.caller, ids
+        key = run.caller, ids, self._outdated
+        if job.is_local and job.has_disks and key in self._views:
+            # Where mounts are private, a server has those of its start.
+            self._outdated += self._views[key].mounts is not mount_table()
+            key = run.caller, ids, self._outdated
         if key not in self._views:
             on_end = partial(self._views.pop, key)
             self._views[key] = CallersView(self._parts, ids, on_end)

@@ -31,6 +31,27 @@ def switched_off(lan, machine):
 
 
 @contextmanager
+def at_a_prompt(machine, line, folder):
+    """Type a line into an interactive bash, and yield the descriptor of its screen."""
+    screen, terminal = pty.openpty()
+    process = subprocess.Popen(
+        ["setsid", "--ctty", *machine.prefix, "bash", "--norc", "--noediting", "-i"],
+        cwd=str(folder),
+        env={**machine.env, "TERM": "xterm", "HISTFILE": ""},
+        **dict.fromkeys(["stdin", "stdout", "stderr"], terminal),
+    )
+    os.close(terminal)
+    try:
+        os.write(screen, f'source "{machine.program}/leoronic_utilities"\n'.encode())
+        os.write(screen, line.encode() + b"\n")
+        yield screen
+    finally:
+        os.close(screen)
+        process.kill()
+        process.wait()
+
+
+@contextmanager
 def on_a_terminal(machine, line, folder):
     """Start a line, and yield the descriptor from which its screen is read."""
     screen, terminal = pty.openpty()

@@ -88,6 +88,7 @@ class Setup(NamedTuple):
     mounts: str = ":"  # commands that root runs in each of its mount namespaces
     disk_mb: int = 0  # Its /home is an ext4 disk of this size.
     copy_limit: str = ""  # LEORONIC_COPY_LIMIT
+    follows_mounts: bool = False  # It sees changes below the test's shared mounts.
 
 
 CALLER = Setup(HOST, is_caller=True)
@@ -132,7 +133,8 @@ class UserMachine(netlab.Machine):
         if not setup.has_views:
             self.env["LEORONIC_VIEW"] = "off"
         self.env["PATH"] += ":/usr/sbin:/usr/bin:/sbin:/bin"  # for the prefix only
-        self.prefix += ["unshare", "--mount", "sh", "-c", ENTER, "sh"]
+        sharing = "--propagation=" + ("slave" if setup.follows_mounts else "private")
+        self.prefix += ["unshare", "--mount", sharing, "sh", "-c", ENTER, "sh"]
         self.prefix += [root, str(self.top), str(scratch / "dev")]
         self.prefix += [f"{quotas.MOUNT if setup.share else ':'}; {setup.mounts}"]
         if setup.share:

@@ -1,0 +1,200 @@
+"""Whether the disks that an add has noted are there now (D25).
+
+A path alone cannot tell: without its disk, a file seems to have been removed, and a new
+one lands beneath the mount point. So whoever uses such paths first *holds* their disks.
+As for a local process, `umount` then refuses. A lazy unmount or a pulled cable can
+still take them away, so what was learned or written counts only after another check.
+
+Everything here may block, unless it says otherwise.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from contextlib import closing, suppress
+from typing import Callable, Iterable, Iterator
+
+from node.disk import total_bytes
+from node.kernel import mounts
+from node.kernel.mounts import O_PATH, Mount, mount_table
+from records.noted_disks import EXCHANGED, SILENT, UNMOUNTED, Disk, Disks
+
+NO_ROOM = errno.ENOSPC, errno.EDQUOT
+# What a file server's client returns while it has no connection.
+UNCONNECTED = (
+    *(errno.ENOTCONN, errno.ECONNABORTED, errno.ECONNRESET, errno.ECONNREFUSED),
+    *(errno.EHOSTDOWN, errno.EHOSTUNREACH, errno.ENETUNREACH, errno.ETIMEDOUT),
+)
+# These may also concern a single file, such as one with a bad sector.
+UNANSWERED = (*UNCONNECTED, errno.EIO, errno.ESTALE, errno.ENODEV, errno.ENXIO)
+# Linux allocates in large pieces, so a refused write may leave this much free.
+FULL_BYTES, FULL_SHARE = 2 << 20, 16  # The latter is for tiny disks.
+
+
+class DiskAway(BlockingIOError):
+    """A disk cannot be used for now. That says nothing about the files on it."""
+
+    def __init__(self, disk: Disk, fault: str) -> None:
+        super().__init__(errno.EAGAIN, disk.shown(fault))
+        self.disk = disk
+        self.fault = fault
+
+
+def may_pass(error: Exception) -> bool:
+    """Return whether a write that has failed may succeed later, with nothing typed."""
+    return isinstance(error, OSError) and error.errno in (*NO_ROOM, *UNANSWERED)
+
+
+def _kind_of(mount: Mount) -> str:
+    return "nfs" if mount.kind == "nfs4" else mount.kind
+
+
+def is_listed(disk: Disk) -> bool:
+    """Return whether a disk of this kind is at its mount point. Does not block."""
+    return any((m.point, _kind_of(m)) == disk[:2] for m in mount_table().values())
+
+
+def _open_point(disk: Disk) -> tuple[int, Mount]:
+    """Open whatever is mounted in a disk's place. Raises DiskAway."""
+    # Asking for a directory wakes an automounter, but may also ask a server.
+    flags = O_PATH if is_listed(disk) else O_PATH | os.O_DIRECTORY
+    try:
+        fd = os.open(disk.point, flags)
+    except OSError:
+        raise DiskAway(disk, SILENT if is_listed(disk) else UNMOUNTED) from None
+    mount = mounts.mount_of(fd)
+    if mount is None or mount.point != disk.point or mount.kind == "autofs":
+        os.close(fd)
+        raise DiskAway(disk, UNMOUNTED)
+    return fd, mount
+
+
+def _as_mounted(disk: Disk, fd: int, mount: Mount) -> Disk:
+    try:
+        return disk._replace(kind=_kind_of(mount), uuid=mounts.uuid_of(mount, fd))
+    except OSError:
+        raise DiskAway(disk, SILENT) from None
+
+
+def in_place_of(disk: Disk) -> Disk | None:
+    """Return the disk that is at another's mount point now, if there is one."""
+    with suppress(DiskAway):
+        fd, mount = _open_point(disk)
+        try:
+            return _as_mounted(disk, fd, mount)
+        finally:
+            os.close(fd)
+    return None
+
+
+def disk_of(mount: Mount, use: int) -> Disk | None:
+    """Return a mount as a noted disk, unless its path leads elsewhere."""
+    return in_place_of(Disk(mount.point, _kind_of(mount), "", use))
+
+
+def room_at(path: str) -> int | None:
+    """Return the free bytes of a writable disk that counts them. Raises OSError."""
+    status = os.statvfs(path)
+    if status.f_flag & os.ST_RDONLY or not status.f_blocks:
+        return None
+    if status.f_files and not status.f_favail and status.f_fsid:  # FUSE may invent it.
+        return 0
+    return (status.f_bavail if os.geteuid() else status.f_bfree) * status.f_frsize
+
+
+def sure_room_at(path: str) -> int | None:
+    """Like `room_at`, without the rest that may be left after a refused write."""
+    room = room_at(path)
+    rest = min(FULL_BYTES, total_bytes(path) // FULL_SHARE)
+    return None if room is None else max(room - rest, 0)
+
+
+def is_full(path: str) -> bool:
+    """Return whether the disk of a path may refuse any write."""
+    with suppress(OSError):
+        return sure_room_at(path) == 0
+    return False
+
+
+class DiskHold:
+    """Some disks that are in use, until `close`. Its methods raise DiskAway."""
+
+    def __init__(self) -> None:
+        self._held: dict[Disk, tuple[int, Mount]] = {}
+
+    def add(self, disks: Iterable[Disk]) -> None:
+        """Hold further disks."""
+        for disk in disks:
+            if disk not in self._held:
+                self._held[disk] = fd, mount = _open_point(disk)
+                now = _as_mounted(disk, fd, mount)
+                if now.kind != disk.kind or disk.uuid not in ("", now.uuid):
+                    raise DiskAway(disk, EXCHANGED)
+
+    def path_to(self, disk: Disk) -> str:
+        """Return a path to the top of a held disk, which outlasts a lazy unmount."""
+        return f"/proc/self/fd/{self._held[disk][0]}"
+
+    def unmounted(self) -> Iterator[Disk]:
+        """Yield the disks to which their paths no longer lead. Does not block."""
+        for disk, (_, mount) in self._held.items():
+            now = mount_table().get(mount.number)
+            if now is None or now.point != mount.point:
+                yield disk
+
+    def check(self) -> None:
+        """Check that all have stayed mounted. Does not block."""
+        for disk in self.unmounted():
+            raise DiskAway(disk, UNMOUNTED)
+
+    def try_out(self, disks: Iterable[Disk] | None = None) -> None:
+        """Check that some of them answer, or that all are mounted and answer."""
+        if disks is None:
+            self.check()
+        for disk in self._held if disks is None else disks:
+            if mounts.is_unplugged(self._held[disk][1]):
+                raise DiskAway(disk, SILENT)
+            try:
+                os.statvfs(self.path_to(disk))
+                # A local file system that has shut down still reports its size.
+                os.getxattr(self.path_to(disk), "user.leoronic")
+            except OSError as error:
+                if error.errno in UNANSWERED:
+                    raise DiskAway(disk, SILENT) from None
+
+    def close(self) -> None:
+        """Let go of all. That may complete a lazy unmount."""
+        while self._held:
+            os.close(self._held.popitem()[1][0])
+
+
+def fault_of(disk: Disk) -> str:
+    """Return why a disk is away, or ''."""
+    try:
+        with closing(DiskHold()) as hold:
+            hold.add([disk])
+            hold.try_out()
+    except DiskAway as away:
+        return away.fault
+    return ""
+
+
+class NeededDisks:
+    """The disks of this machine that unfinished tasks have noted.
+
+    Any thread that finds a fault calls `report`, so that further tasks wait for it.
+    """
+
+    def __init__(self) -> None:
+        self.disks: Disks = ()
+        self.report: Callable[[DiskAway], object] = lambda away: None
+
+    def check_around(self, path: str) -> None:
+        """Raise DiskAway if that explains why a file cannot be read."""
+        real = os.path.realpath(path) if self.disks else path
+        for disk in self.disks:
+            fault = fault_of(disk) if disk.has(real) or disk.has(path) else ""
+            if fault:
+                self.report(DiskAway(disk, fault))
+                raise DiskAway(disk, fault)
