@@ -92,7 +92,9 @@ class Core(Node):
             task, self.now
         )
         self.local_contents.sent_listeners.append(self.acknowledger.on_sent)
-        self.deliveries = DueResults(queue, self.chains, self._local_node, self)
+        self.deliveries = DueResults(
+            queue, self.chains, self._local_node, self.executor.mine, self
+        )
         self.readers = Readers(queue)
         self.unbounded = UnboundedContents()
         self.placement = Placement(self.scheduler, self._dispatch, self)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import Enum
 
 from records.needs import Needs
-from records.record import Detail, Record, Run
+from records.record import Detail, Phase, Record, Run
 from records.submitter import NODE, Submitter
 
 # Why a node offers no views, although it can mount one as its own tasks' last resort.
@@ -59,6 +59,32 @@ def asks_for_nodes_programs(needs: Needs, submitter: Submitter) -> bool:
 def may_write_outside(run: Run) -> bool:
     """Return whether a run's result can have entries outside its directory."""
     return way_of(run.detail) is Way.FULL and not run.is_untrusted
+
+
+def direct_runs(record: Record) -> list[Run]:
+    """Return the runs that may have written outside their directory at home.
+
+    Unlike all other writes, these stay even if the run does not count.
+    """
+    submitter = record.needs.submitter
+    if submitter is None or submitter.is_judged_by_client:
+        return []
+    if not (
+        record.needs.targets or submitter.above or submitter.home or submitter.paths
+    ):
+        return []
+    return [
+        run
+        for run in record.runs.values()
+        if way_of(run.detail) is Way.LOCAL or run.detail.get("node") == record.adder
+        if run.phase is not Phase.RETURNED or "at" in run.detail or "void" in run.detail
+        if not run.is_sealed
+    ]
+
+
+def was_cut_off_at_home(record: Record) -> bool:
+    """Return whether such a run may have left a partial result."""
+    return any(run.phase in (Phase.LOST, Phase.RETURNED) for run in direct_runs(record))
 
 
 def disk_of_run(record: Record, run_key: str, lasting_id: str) -> int:

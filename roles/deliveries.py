@@ -35,13 +35,15 @@ from node.transfer.fetching import Transfers
 from node.view.caller.kept_versions import KeptVersions
 from records.compat import Protocol
 from records.ended import CauseKind, classify
-from records.record import Content, Record
+from records.record import Content, Phase, Record
 from records.submitter import DIRECTORY_NAME
-from records.ways import may_write_outside, way_of
+from records.ways import direct_runs, may_write_outside, was_cut_off_at_home, way_of
 
 if TYPE_CHECKING:
     from cluster.core import Core
     from commands.port.call import CallContext
+
+UNDONE_MAX = 2  # results of a task that are dropped; then both versions are kept
 
 
 class FilesHost(Protocol):
@@ -102,6 +104,7 @@ class ResultDeliveries:
     async def bring(self, record: Record, run_key: str, node: str) -> None:
         """Deliver a run's result to its home on a node, and tell the core."""
         request = self._request(record, run_key, record.home.directory, overwrite=True)
+        request = request._replace(may_rerun_here=self._may_rerun_here(record, run_key))
         outcome = await self._deliveries.deliver(node, request)
         if outcome.status is DeliveryStatus.BLOCKED:
             if not self._core().deliveries.obstacle_of(record):
@@ -115,6 +118,26 @@ class ResultDeliveries:
         elif notes:
             self._owner.tell(f"{record.shown}: {notes}")
         self._report(record, run_key, outcome)
+
+    def _may_rerun_here(self, record: Record, run_key: str) -> bool:
+        """Return whether a run at home can count instead of another machine's."""
+        if len(record.runs) == 1 or not may_write_outside(record.runs[run_key]):
+            return False
+        scheduler = self._core().scheduler
+        home = scheduler.caller_of(record)
+        submitter = record.needs.submitter
+        if any(run.is_good for run in direct_runs(record)):
+            return True
+        if (
+            home is None
+            or home.draining
+            or home.paused
+            or record.has_run_out_of_memory()
+        ):
+            return False
+        undone = sum(run.phase is Phase.UNDONE for run in record.runs.values())
+        may_repeat = bool(submitter and submitter.may_repeat) and undone < UNDONE_MAX
+        return may_repeat and was_cut_off_at_home(record)
 
     async def bring_interim(
         self, record: Record, run_key: str, node: str

@@ -120,9 +120,12 @@ class NodeFiles:
             and record.disks
             and caller.is_at(self._offer["lasting_id"], self._offer["site"])
         ):
+            from node.delivery.journal import journal_of
             from node.runs.callers_disks import CallersDisks
 
-            way = CallersDisks(way, self.runs, record)
+            way = CallersDisks(
+                way, self.runs, runs, journal_of(self._owner.config.home)
+            )
         return way
 
     def _way_for(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:

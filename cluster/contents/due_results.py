@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import re
 from enum import Enum
-from typing import Callable
+from typing import Callable, Mapping
 
 from cluster.contents.inheritance import Chains, Parents, parents_of
 from cluster.effects import Bring
@@ -26,6 +26,7 @@ from records.encoding import WORDS_CHARS
 from records.record import (
     AWAITS_DISK,
     HOME,
+    LIVING,
     SMALL_BYTES,
     UNFINISHED,
     Home,
@@ -33,6 +34,7 @@ from records.record import (
     Record,
     State,
 )
+from records.ways import direct_runs
 from taskqueue import Queue
 
 AT_ONCE = 8  # deliveries to one directory
@@ -77,7 +79,7 @@ class DueResults:
     """The results that are not home yet.
 
     `local_node` maps a home's node to this comrade's id or to the writer of one of its
-    ghosts, and to None if it is neither.
+    ghosts, and to None if it is neither. `running` has the tasks of its own runs.
     """
 
     def __init__(
@@ -85,11 +87,13 @@ class DueResults:
         queue: Queue,
         chains: Chains,
         local_node: Callable[[str], str | None],
+        running: Mapping[str, str],
         owner: Owner,
     ) -> None:
         self._queue = queue
         self._chains = chains
         self._local_node = local_node
+        self._running = running
         self._owner = owner
         # All tasks that are away, even if delivery failed.
         self.away: dict[str, Home] = {}
@@ -264,7 +268,8 @@ class DueResults:
             if key in self._under_way or why is not None:
                 continue
             record = self._queue.records[key]
-            if not (parents and self._has_overtaken(record)):
+            is_early = bool(parents) and self._has_overtaken(record)
+            if not (is_early or self._may_still_write(record, node)):
                 run_key = record.telling_run() or ""
                 sizes = [content.size for content in record.runs[run_key].results]
                 weight = SMALL_WEIGHT if sum(sizes) <= SMALL_BYTES else 1.0
@@ -276,6 +281,12 @@ class DueResults:
             self._queue.set_undelivered(key, why)
             self._owner.turn_by(self._owner.now)
         return last
+
+    def _may_still_write(self, record: Record, node: str) -> bool:
+        """Return whether a duplicate run at home could overwrite a task's results."""
+        runs = direct_runs(record) if len(record.runs) > 1 else []
+        is_on_ghost = any(run.phase in LIVING and run.worker == node for run in runs)
+        return is_on_ghost or bool(runs and record.key in self._running.values())
 
     def _awaited_by(self, parents: Parents, home: Home) -> str | None:
         """Return None if no earlier result is due; else why one is blocked, or ''."""

@@ -277,9 +277,8 @@ async def _follow(
         version = core.queue.version
         record = printing.newest(core, remaining[-1])
         is_given_up = await notes.disks.gives_up(record)
-        if is_given_up and streams and record.state is State.WAITING:
-            break  # The output must have no gap.
-        is_finished = is_given_up or not is_awaited(core, record)
+        leaves_gap = is_given_up and bool(streams) and record.state is State.WAITING
+        is_finished = (is_given_up and not leaves_gap) or not is_awaited(core, record)
         printer = printer or printer_of(record)
         printer.follows_failure = bool(failures)
         if notes.has_same_errors(record):
@@ -301,13 +300,10 @@ async def _follow(
             await call.checkpoint()
         elif has_printed or not is_unchanged:
             await call.wait_for_room()
-        elif core.now >= until:
+        elif core.now >= until or leaves_gap:
             break
         elif core.now >= progress.due_at:
-            both = lookup.listing(call).add_from(failures).add_from(remaining)
-            await progress.update(both)
-            del both
-            remaining.pack_finished()  # Thousands may be awaiting delivery or printing.
+            await _show_progress(call, progress, failures, remaining)
         elif is_batching:
             is_batching = False
             await call.sleep(BATCH_S)
@@ -317,6 +313,13 @@ async def _follow(
             await call.wait_for_change(due_at)
     call.bookmark.place = None
     return failures
+
+
+async def _show_progress(
+    call: Call, progress: Progress, failures: TaskList, remaining: TaskList
+) -> None:
+    await progress.update(lookup.listing(call).add_from(failures).add_from(remaining))
+    remaining.pack_finished()  # Thousands may be awaiting delivery or printing.
 
 
 async def _follow_remade(

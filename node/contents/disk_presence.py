@@ -136,6 +136,11 @@ class DiskHold:
         """Return a path to the top of a held disk, which outlasts a lazy unmount."""
         return f"/proc/self/fd/{self._held[disk][0]}"
 
+    def path_of(self, path: str) -> str:
+        """Like `path_to`, for a path without links; '' if it is on no held disk."""
+        disk = max((each for each in self._held if each.has(path)), default=None)
+        return "" if disk is None else self.path_to(disk) + path[len(disk.point) :]
+
     def unmounted(self) -> Iterator[Disk]:
         """Yield the disks to which their paths no longer lead. Does not block."""
         for disk, (_, mount) in self._held.items():

@@ -20,6 +20,7 @@ from enum import Enum
 from functools import partial
 from typing import Callable, Iterable, Iterator, Sequence
 
+from leoronic.inputs.file_status import is_touched_since
 from leoronic.inputs.tree import real_path, view_root
 from node.contents.content_store import (
     FREE_BYTES,
@@ -29,8 +30,8 @@ from node.contents.content_store import (
 )
 from node.contents.delivery_notes import abridged, join_notes, listed, make_report
 from node.contents.disk_presence import DiskAway, DiskHold, may_pass
-from node.contents.filesystem import make_directories, missing_directories
-from node.contents.manifest import BadManifest, Manifest, Source
+from node.contents.filesystem import make_directories, missing_directories, status_of
+from node.contents.manifest import BadManifest, Kind, Manifest, Source
 from node.delivery import single_copies
 from node.delivery.conflicts import Origin
 from node.delivery.destination import DeliverySite
@@ -61,6 +62,7 @@ ATTEMPTS = 6  # then the result counts as lost; its worker may be restarting mea
 JOBS_MAX = 20  # The delivered bytes are counted for this many recent jobs.
 PAUSE_S = 2.0  # between two attempts
 REFUSED = "a disk has refused "  # is followed by a path and an error
+REPEATED_AT_HOME = "a run here has begun to write the same files, so its result counts"
 
 
 class DeliveryStatus(Enum):
@@ -96,6 +98,8 @@ class DeliveryRequest(NamedTuple):
     is_lasting: bool = False
     disks: Disks = ()  # Nothing is written at the mount points of those that are away.
     was_blocked: bool = False
+    # Another run of the task has written outside on this machine, and one could again.
+    may_rerun_here: bool = False
 
 
 class Deliveries:
@@ -134,7 +138,7 @@ class Deliveries:
                 if small is None:
                     continue
             outcome = await self.attempt(node, request, small)
-            if outcome.status is not DeliveryStatus.LOST:
+            if outcome.status is not DeliveryStatus.LOST or outcome.text:
                 return outcome
         return DeliveryOutcome(DeliveryStatus.LOST)
 
@@ -274,14 +278,13 @@ class Deliveries:
         try:
             top = _destination(request)
             with self._staging(request, purpose, hold) as staging:
-                manifest = load_manifest(
-                    source or self._manifest(request, staging, top)
-                )
-                if request.origin.may_write_outside:
-                    manifest = result_of_full_view(manifest)
-                if not request.overwrite:
-                    manifest = gathered(manifest)
+                source = source or self._manifest(request, staging, top)
+                manifest = _result_in(source, request)
                 hold.add(_disks_of(request, _paths_of(manifest, top)))
+                if request.may_rerun_here and self._meets_direct_write(
+                    request, manifest
+                ):
+                    return DeliveryOutcome(DeliveryStatus.LOST, REPEATED_AT_HOME)
                 self._stale.remove_listed(request.directory, staging.files())
                 self._stale.remove_of_result(top, manifest, request.origin, staging)
                 placement = ResultPlacement(
@@ -309,6 +312,20 @@ class Deliveries:
                 return DeliveryOutcome(DeliveryStatus.BLOCKED, REFUSED + problem)
             return DeliveryOutcome(DeliveryStatus.FAILED, problem)
         return _outcome_of(placement, request.origin, manifest, top)
+
+    def _meets_direct_write(self, request: DeliveryRequest, manifest: Manifest) -> bool:
+        """Return whether an outside path of a result has been written since the add.
+
+        Only the task's own line may replace such a file, since it could be anybody's.
+        """
+        origin = request.origin
+        placed = self._site.journal.of_run(origin.run + OUTSIDE)
+        for path, entry in manifest.outside.items():
+            status = status_of(_root(request) + path)
+            if entry.kind is Kind.FILE and path not in placed and status is not None:
+                if not entry.base or is_touched_since(status, origin.added_ns):
+                    return True
+        return False
 
     @contextmanager
     def _referring_to_files(
@@ -422,6 +439,13 @@ class Deliveries:
             yield from stream.pieces()
         finally:
             self._loop.call_soon(stream.close)
+
+
+def _result_in(source: Source, request: DeliveryRequest) -> Manifest:
+    manifest = load_manifest(source)
+    if request.origin.may_write_outside:
+        manifest = result_of_full_view(manifest)
+    return manifest if request.overwrite else gathered(manifest)
 
 
 def _paths_of(manifest: Manifest, top: str) -> Iterator[str]:

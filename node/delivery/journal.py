@@ -41,6 +41,7 @@ SETUP = """
     CREATE TABLE IF NOT EXISTS outside (
         number INTEGER PRIMARY KEY, path BLOB UNIQUE,
         size, modified_ns, changed_ns, inode);
+    CREATE TABLE IF NOT EXISTS starts (number INTEGER PRIMARY KEY, task UNIQUE, text);
     CREATE TABLE IF NOT EXISTS withheld (root BLOB, task, UNIQUE (root, task));
     CREATE TABLE IF NOT EXISTS staging (
         directory BLOB, prefix, folder BLOB, process,
@@ -112,7 +113,7 @@ class Journal:
 
     def _prune(self) -> None:
         if self._added % PRUNE_EVERY == 0:
-            for table in "delivered", "outside":
+            for table in "delivered", "outside", "starts":
                 self._query(PRUNE.format(table), [ROWS_MAX], tuple)
         self._added += 1
 
@@ -147,6 +148,18 @@ class Journal:
             return False
         has_size = stat.S_ISREG(status.st_mode) and status.st_size == old.size
         return has_size and not file_status.is_written_since(status, old.time_ns)
+
+    def start_of(self, task: str) -> str:
+        """Return what `note_start` has recorded for a task, or ''."""
+        query = "SELECT text FROM starts WHERE task = ?"
+        return "".join(self._query(query, [task], lambda row: str(row[0])))
+
+    def note_start(self, task: str, text: str) -> None:
+        """Record how a task has found its targets; '' forgets that."""
+        if text:
+            self._query("REPLACE INTO starts VALUES (NULL, ?, ?)", [task, text], tuple)
+        else:
+            self._query("DELETE FROM starts WHERE task = ?", [task], tuple)
 
     def withheld_from(self, root: str) -> set[str]:
         """Return the tasks whose changes to a repository have not arrived."""

@@ -338,7 +338,7 @@ class ResultPlacement:
             arrival.note(earlier.note)
             return []
         if self._may_be_there(entry, destination) and has_entry(destination, entry):
-            arrival.expect(entry, destination)
+            arrival.record(entry, destination, "")
             arrival.note_placed(destination)
             return []
         self._write(entry, temporary, staging)
@@ -352,8 +352,12 @@ class ResultPlacement:
         arrival = self._arrival
         if not arrival.overwrite:
             return entry.is_large
-        is_new = arrival.origin.is_repeat and entry.version != entry.base
-        return is_new and arrival.site.journal.at(destination) is None
+        if not arrival.origin.is_repeat or entry.version == entry.base:
+            return False
+        status = status_of(destination)
+        row = arrival.site.journal.at(destination)
+        is_recent = status is not None and is_touched_since(status, self._added_ns)
+        return is_recent and (row is None or row.time_ns < arrival.origin.added_ns)
 
     def _write(self, entry: Entry, temporary: str, staging: Staging) -> None:
         try:

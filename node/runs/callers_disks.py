@@ -23,8 +23,15 @@ from node.contents.disk_presence import (
 from node.futures import Event, spawn
 from node.kernel.mounts import write_out
 from node.running import disks as node_disks
-from node.running.interfaces import CollectedRun, FinishedRun, PreparedRun, RunWay
+from node.running.interfaces import (
+    CollectedRun,
+    FinishedRun,
+    GrantedRun,
+    PreparedRun,
+    RunWay,
+)
 from node.running.storage_guard import Extremes
+from node.runs.partial_results import PartialResults, StartJournal
 from node.workspace.run_files import RunFiles
 from records.ended import Lack, Void
 from records.noted_disks import (
@@ -36,7 +43,6 @@ from records.noted_disks import (
     WRITTEN,
     Disk,
 )
-from records.record import Record
 
 SAMPLE_S = 0.25
 ANSWER_S = 5.0  # A disk that hangs must not keep a run that was stopped from ending.
@@ -49,13 +55,22 @@ WAS_FULL = "was full"
 class CallersDisks:
     """A run's way, with a guard on its noted disks."""
 
-    def __init__(self, way: RunWay, files: RunFiles, record: Record) -> None:
+    def __init__(
+        self,
+        way: RunWay,
+        files: RunFiles,
+        runs: Sequence[GrantedRun],
+        journal: StartJournal,
+    ) -> None:
+        record = runs[0].record
+        self._runs = runs
         self._way = way
         self._files = files
         self._needed = [disk for disk in record.disks if disk.use > REACHABLE]
         self._direct = [disk for disk in record.disks if disk.use >= DIRECT]
         self._kept: list[Disk] = []  # Its paths lead to these after an unmount too.
         self._hold = DiskHold()
+        self._partial = PartialResults(journal, self._hold)
         self._room: dict[Disk, Extremes] = {}  # without the disk of the workspaces
         self._thread = files.loop.thread()
         self._is_over = False
@@ -67,6 +82,8 @@ class CallersDisks:
         try:
             await self._thread.submit(self._begin)
             task = await self._way.prepare()
+            if task.followers and self._direct:
+                await self._thread.submit(self._set_aside, 1, 1 + len(task.followers))
             self._hold.check()
         except RuntimeError:
             raise OSError("no thread can be started") from None
@@ -90,6 +107,12 @@ class CallersDisks:
                 raise DiskAway(disk, FULL)
             if os.stat(path).st_dev != os.stat(self._files.directory).st_dev:
                 self._room[disk] = Extremes(0)
+        self._set_aside(0, 1)
+
+    def _set_aside(self, start: int, stop: int) -> None:
+        for key, record in self._runs[start:stop]:
+            if not record.runs[key].is_sealed:
+                self._partial.set_aside(record)
 
     async def _keep_sampling(self) -> None:
         while not self._is_over:
@@ -140,10 +163,16 @@ class CallersDisks:
             away = common or (self._absence() if has_failed else None)
             away = away or self._shortage(run)
             judged.append(CollectedRun(void=self._void(run, away)) if away else each)
+            has_ended = run.is_wanted and not judged[-1].void
+            self._partial.settle(run.record.key, has_ended, run.has_succeeded)
         if runs[-1].is_last:  # The user may unmount them as soon as the task has ended.
-            self._room = {}
-            self._hold.close()
+            self._release()
         return judged
+
+    def _release(self) -> None:
+        self._room = {}
+        self._partial.restore_all()
+        self._hold.close()
 
     def _fault_of_writes(self) -> DiskAway | None:
         """Return why what the runs have read or written directly cannot be trusted."""
@@ -191,5 +220,5 @@ class CallersDisks:
         if not self._is_over:
             self._is_over = True
             with suppress(RuntimeError):  # It has never started.
-                self._thread.do(self._hold.close)
+                self._thread.do(self._release)
             self._thread.close(0)

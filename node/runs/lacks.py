@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import stat
 from typing import Callable
 
+from leoronic.inputs.file_status import is_written_since
+from node.contents.filesystem import status_of
 from node.view import abilities
 from node.view.directory_index import Scope
 from node.view.entries import (
@@ -22,10 +25,13 @@ from node.workspace.earlier_results import ReceivedResults
 from node.workspace.run_directory import RunDirectory
 from records.ended import Lack, Void
 from records.record import Record
-from records.ways import Way
+from records.submitter import Submitter
+from records.targets import Sharing
+from records.ways import Way, was_cut_off_at_home
 
 EARLIER_RESULTS = "a result of an earlier task"  # a miss that is not a path
 TOUCHES_MAX = 3  # runs of a task that are repeated for a new status of one file
+PARTIALS_MAX = 2  # runs elsewhere that meet a partial result, before the job moves home
 DELIVERY_LOOK_S = 0.1
 NOT_RECEIVED = (
     "without a full view, it did not see what an earlier task wrote outside the "
@@ -82,6 +88,34 @@ def void_by_touch(shown: str, record: Record) -> Void:
     text = f"the status of {shown} changed while it was read"
     count = sum(run.evidence.void == text for run in record.runs.values())
     return Void(Lack.SERVER if count < TOUCHES_MAX else Lack.VERSION, text)
+
+
+def void_by_partial(
+    record: Record, root: str, scope: Scope, changed: str
+) -> Void | None:
+    """In a thread: void a run that may have met its own task's partial result.
+
+    `root` shows the caller's files, of which it has perhaps `changed` one. At first,
+    only this task goes back to the caller's machine, and not its whole job.
+    """
+    if not was_cut_off_at_home(record) or record.needs.queue_conditions:
+        return None
+    added_ns = (record.needs.submitter or Submitter()).listed_us * 1000
+    for target in record.needs.targets:
+        status = (
+            status_of(root + target.path) if target.sharing is Sharing.OWN else None
+        )
+        if (
+            status
+            and stat.S_ISREG(status.st_mode)
+            and is_written_since(status, added_ns)
+        ):
+            changed = target.path
+    if not changed:
+        return None
+    text = f"{scope.shown_path(changed)} may be a partial result"
+    count = sum(run.evidence.void == text for run in record.runs.values())
+    return Void(Lack.CALLER if count < PARTIALS_MAX else Lack.HOME, text)
 
 
 def _lack_of_answer(path: str, scope: Scope) -> Lack:

@@ -28,7 +28,7 @@ from node.running.interfaces import (
 )
 from node.runs import view_limits
 from node.runs.input_layers import InputLayers, may_follow
-from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of
+from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of, void_by_partial
 from node.runs.left_on_node import LeftOnNode
 from node.runs.lent_inputs import LentInputs
 from node.runs.live_files import LiveFiles, OutsidePart
@@ -423,8 +423,9 @@ class ViewWay:
             paths = listed([scope.shown_path(path) for path in layer.dropped])
             notes.append(f"what it wrote to {paths} was dropped")
             self._has_dropped = True
-        if not layer.changed:
-            return None
+        void = void_by_partial(record, self._lower_root, scope, layer.changed)
+        if void or not layer.changed:
+            return void
         changed = scope.shown_path(layer.changed)
         return Void(Lack.HOME, f"it changes {changed}, which is outside the directory")
 

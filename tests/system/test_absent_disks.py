@@ -151,13 +151,52 @@ def test_a_run_at_home_keeps_its_disk_through_a_lazy_unmount(caller, disk):
 )
 def test_results_wait_for_room_on_a_second_disk(caller, disk, ending):
     files, gate = library(caller.folder, "abcdef"), Gate(caller)
-    caller.check(f"{LATER} '{gate.line}; cp {{}} ../usb/{{}} {ending}' -- ?")
+    (caller.folder / "s.sh").write_text(gate.line)
+    caller.check(f"{LATER} 'bash s.sh; cp -n {{}} ../usb/{{}} {ending}' -- ?")
     gate.await_start()
     with filled(disk.point, leaving=0 if "rm" in ending else 500_000):
         gate.open()
         await_reason(caller, "is full" if caller.way is Way.LOCAL else "No space left")
     await_delivery(caller)
     assert files_in(disk.point) == files
+
+
+@in_ways(Way.LOCAL)
+@pytest.mark.parametrize("fault", ["kill", extra("pull")])
+def test_a_partial_result_does_not_pass_for_a_finished_one(caller, disk, fault):
+    gate = Gate(caller)
+    (caller.folder / "s.sh").write_text(
+        f"echo begun; sync -f ../usb; {gate.line}; echo ended; :"
+    )
+    caller.check(f"{LATER} 'test -e ../usb/{{}} || bash s.sh >../usb/{{}}' -- a")
+    gate.await_start()
+    if fault == "kill":
+        caller.node.kill9()
+        caller.start_worker()
+        gate.open()
+    else:
+        disk.pull()
+        gate.open()
+        await_reason(caller, "does not answer")
+        disk.unmount()
+        disk.mount()
+    caller.check(WAIT)
+    assert files_in(disk.point) == {"a": b"begun\nended\n"}
+
+
+@in_ways(Way.LOCAL)
+def test_a_backup_that_an_interrupted_run_has_made_stays(caller, disk):
+    gate = Gate(caller)
+    (disk.point / "a").write_text("original")
+    (caller.folder / "s.sh").write_text(gate.line)
+    line = "cp -n ../usb/{} ../usb/{}.old; printf new >../usb/{}; bash s.sh"
+    caller.check(f"{LATER} '{line}' -- a")
+    gate.await_start()
+    caller.node.stop()
+    caller.start_worker()
+    gate.open()
+    caller.check(WAIT)
+    assert files_in(disk.point) == {"a": b"new", "a.old": b"original"}
 
 
 @in_ways(Way.LOCAL)
