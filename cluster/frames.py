@@ -32,7 +32,7 @@ from records.ended import MadeTrace
 from records.estimates import BASES_MAX, Estimate, Estimates
 from records.features import parse_features
 from records.needs import RESOURCES_MAX, parse_path, parse_resource
-from records.noted_disks import Disk, parse_disk, parse_fault
+from records.noted_disks import NotedDisk, parse_disk, parse_fault
 from records.record import Content
 
 Fields = Mapping[str, object]  # a frame as it was decoded from JSON
@@ -158,7 +158,7 @@ class Offer(TypedDict):
     free_memory: int | None  # None: all that it offers
     free_disk: int
     free_state: int  # the same on the disk of its state, which may be another
-    disk_faults: Sequence[tuple[Disk, str]]  # of its disks that tasks have noted
+    disk_faults: Sequence[tuple[NotedDisk, str]]  # of its disks that tasks have noted
     reserve: int  # the part of `free_disk` that spare copies must leave free
     holds: Sequence[str]  # the conditions that hold there, of those that tasks wait for
     meets: Mapping[str, bool]  # requirements that were looked up there (lookups.py)
@@ -329,7 +329,7 @@ class News(TypedDict):
     term: int
     conditions: Sequence[Condition]  # the `worker:` conditions that tasks wait for
     requirements: Sequence[str]  # of the unfinished tasks
-    disks: Sequence[Disk]  # of its own machine, which unfinished tasks have noted
+    disks: Sequence[NotedDisk]  # of its own machine, which unfinished tasks have noted
     on: bool  # whether any task waits
 
 

@@ -26,7 +26,7 @@ SILENT = "does not answer"
 FULL = "is full"
 
 
-class Disk(NamedTuple):
+class NotedDisk(NamedTuple):
     """A mounted file system. Its device may have another name at the next mount."""
 
     point: str
@@ -43,13 +43,13 @@ class Disk(NamedTuple):
         return f"the disk at {self.point} {fault}"
 
 
-Disks = Tuple[Disk, ...]
+Disks = Tuple[NotedDisk, ...]
 _word = text_to(5000)
 
 
-def parse_disk(value: object) -> Disk:
+def parse_disk(value: object) -> NotedDisk:
     point, kind, uuid, use = sequence(value)
-    return Disk(_word(point), _word(kind), _word(uuid), number_to(WRITTEN)(use))
+    return NotedDisk(_word(point), _word(kind), _word(uuid), number_to(WRITTEN)(use))
 
 
 def parse_disks(value: object) -> Disks:
@@ -66,6 +66,6 @@ def parse_accepted(value: object) -> tuple[int, Disks]:
     return NUMBER(number), parse_disks(disks)
 
 
-def parse_fault(value: object) -> tuple[Disk, str]:
+def parse_fault(value: object) -> tuple[NotedDisk, str]:
     disk, fault = sequence(value)
     return parse_disk(disk), _word(fault)

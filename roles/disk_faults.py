@@ -19,7 +19,7 @@ from node.contents.disk_presence import (
 from node.futures import spawn
 from node.kernel.mounts import mount_table
 from node.loop import Loop
-from records.noted_disks import FULL, Disk
+from records.noted_disks import FULL, NotedDisk
 
 LOOK_S = 1.0
 
@@ -31,7 +31,7 @@ class DiskFaults:
         self._loop = loop
         self._core = core
         self._needed = needed
-        self._faults: dict[Disk, str] = {}  # all that are polled; '' before a look
+        self._faults: dict[NotedDisk, str] = {}  # all that are polled; '' before a look
         self._table: object = None
         needed.report = lambda away: loop.call_soon(partial(self._on_away, away))
 
@@ -50,11 +50,11 @@ class DiskFaults:
         if away.disk in self._needed.disks and away.disk not in self._faults:
             self._watch(away.disk, away.fault)
 
-    def _watch(self, disk: Disk, fault: str) -> None:
+    def _watch(self, disk: NotedDisk, fault: str) -> None:
         self._set(disk, fault)
         spawn(self._poll(disk, needs_room=fault == FULL))
 
-    async def _poll(self, disk: Disk, needs_room: bool) -> None:
+    async def _poll(self, disk: NotedDisk, needs_room: bool) -> None:
         def look() -> str:
             return fault_of(disk) or (
                 FULL if needs_room and is_full(disk.point) else ""
@@ -70,7 +70,7 @@ class DiskFaults:
             self._set(disk, "")
             del self._faults[disk]
 
-    def _set(self, disk: Disk, fault: str) -> None:
+    def _set(self, disk: NotedDisk, fault: str) -> None:
         former = self._faults.get(disk, "")
         self._faults[disk] = fault
         if fault != former:

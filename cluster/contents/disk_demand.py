@@ -10,7 +10,7 @@ from collections import Counter
 from functools import lru_cache
 
 from records.compat import NamedTuple
-from records.noted_disks import Disk, Disks
+from records.noted_disks import Disks, NotedDisk
 from records.record import DISK, UNFINISHED, Record, State
 
 WATCHED_MAX = 100  # disks of one machine
@@ -84,7 +84,7 @@ class DiskDemand:
 
     def at(self, lasting_id: str, site: str) -> Disks:
         """Return the disks that a node should watch."""
-        disks: set[Disk] = set()
+        disks: set[NotedDisk] = set()
         for claim in self._claims:
             if claim.node == lasting_id or (site and claim.site == site):
                 disks.update(claim.disks)

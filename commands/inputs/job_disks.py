@@ -19,8 +19,8 @@ from records.noted_disks import (
     NEEDED,
     REACHABLE,
     WRITTEN,
-    Disk,
     Disks,
+    NotedDisk,
     parse_disk,
 )
 
@@ -44,7 +44,7 @@ class _DiskUses:
             if not places.is_within(state, mount.point)
         }
         self._tops = tuple(point + "/" for point in self.mounts)
-        self._found: dict[str, Disk | None] = {}
+        self._found: dict[str, NotedDisk | None] = {}
 
     def add(self, paths: Iterable[str], use: int) -> None:
         """Note the innermost disk of each path."""

@@ -19,15 +19,17 @@ from records.units import format_size
 
 
 async def get_output(call: Call) -> int:
-    """leoronic_get_output [--stderr] [--follow] ID|NAME: print a task's output.
+    """leoronic_get_output [--stderr] [--follow] [--complete] ID|NAME: print output.
 
     The output is exact, byte for byte, and is available while the task runs. For a
     job, the outputs follow each other in the order of its tasks. If an output
     or a part of one is gone, it prints the rest, names those tasks and returns 1.
 
-    --stderr   print its standard error instead of its standard output. After
-               `map ... 2>&1` the two are one, which only a terminal is shown
-    --follow   keep printing until the task has finished
+    --stderr     print its standard error instead of its standard output. After
+                 `map ... 2>&1` the two are one, which only a terminal is shown
+    --follow     keep printing until the task has finished
+    --complete   wait for the job, and add what is missing to the FILE of its
+                 `map ... >FILE`. If you have changed that, write FILE.1 instead
     """
     options, words = call.parse(1, 1, "stderr", "follow", "complete")
     if "complete" in options:

@@ -18,7 +18,7 @@ from commands.port.errors import Refused
 from commands.port.wording import counted
 from records.compat import NamedTuple
 from records.ended import is_repairable
-from records.noted_disks import REACHABLE, UNMOUNTED, Disk, Disks, parse_disk
+from records.noted_disks import REACHABLE, UNMOUNTED, Disks, NotedDisk, parse_disk
 from records.record import Record
 
 
@@ -26,7 +26,7 @@ class DiskState(NamedTuple):
     """What is at the mount point of a noted disk now."""
 
     fault: str = ""
-    mounted: Disk | None = None
+    mounted: NotedDisk | None = None
     has_files: bool = True
 
 
@@ -37,7 +37,7 @@ class DiskStates:
         self._call = call
         self._known: dict[tuple[str, Disks], list[DiskState]] = {}
 
-    async def of(self, record: Record) -> Iterable[tuple[Disk, DiskState]]:
+    async def of(self, record: Record) -> Iterable[tuple[NotedDisk, DiskState]]:
         """Return a task's disks. Those of a machine that is off show no fault."""
         core = self._call.core
         caller = core.scheduler.caller_of(record)

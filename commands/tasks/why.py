@@ -23,6 +23,8 @@ async def why(call: Call) -> None:
     "not yet". A finished task has its machine, time and peak memory.
     On a terminal, tasks and nodes with equal reasons are grouped into one screen.
     For an unfinished job, it also says why this machine must stay on.
+    A finished job gets a report: its command, times and machines, what has failed
+    or not arrived, and the line that completes it. In a pipe, that is on stderr.
 
     --all   list every task and every node, as without a terminal
     """

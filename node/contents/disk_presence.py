@@ -18,7 +18,7 @@ from typing import Callable, Iterable, Iterator
 from node.disk import total_bytes
 from node.kernel import mounts
 from node.kernel.mounts import O_PATH, Mount, mount_table
-from records.noted_disks import EXCHANGED, SILENT, UNMOUNTED, Disk, Disks
+from records.noted_disks import EXCHANGED, SILENT, UNMOUNTED, Disks, NotedDisk
 
 NO_ROOM = errno.ENOSPC, errno.EDQUOT
 # What a file server's client returns while it has no connection.
@@ -35,7 +35,7 @@ FULL_BYTES, FULL_SHARE = 2 << 20, 16  # The latter is for tiny disks.
 class DiskAway(BlockingIOError):
     """A disk cannot be used for now. That says nothing about the files on it."""
 
-    def __init__(self, disk: Disk, fault: str) -> None:
+    def __init__(self, disk: NotedDisk, fault: str) -> None:
         super().__init__(errno.EAGAIN, disk.shown(fault))
         self.disk = disk
         self.fault = fault
@@ -50,12 +50,12 @@ def _kind_of(mount: Mount) -> str:
     return "nfs" if mount.kind == "nfs4" else mount.kind
 
 
-def is_listed(disk: Disk) -> bool:
+def is_listed(disk: NotedDisk) -> bool:
     """Return whether a disk of this kind is at its mount point. Does not block."""
     return any((m.point, _kind_of(m)) == disk[:2] for m in mount_table().values())
 
 
-def _open_point(disk: Disk) -> tuple[int, Mount]:
+def _open_point(disk: NotedDisk) -> tuple[int, Mount]:
     """Open whatever is mounted in a disk's place. Raises DiskAway."""
     # Asking for a directory wakes an automounter, but may also ask a server.
     flags = O_PATH if is_listed(disk) else O_PATH | os.O_DIRECTORY
@@ -70,14 +70,14 @@ def _open_point(disk: Disk) -> tuple[int, Mount]:
     return fd, mount
 
 
-def _as_mounted(disk: Disk, fd: int, mount: Mount) -> Disk:
+def _as_mounted(disk: NotedDisk, fd: int, mount: Mount) -> NotedDisk:
     try:
         return disk._replace(kind=_kind_of(mount), uuid=mounts.uuid_of(mount, fd))
     except OSError:
         raise DiskAway(disk, SILENT) from None
 
 
-def in_place_of(disk: Disk) -> Disk | None:
+def in_place_of(disk: NotedDisk) -> NotedDisk | None:
     """Return the disk that is at another's mount point now, if there is one."""
     with suppress(DiskAway):
         fd, mount = _open_point(disk)
@@ -88,9 +88,9 @@ def in_place_of(disk: Disk) -> Disk | None:
     return None
 
 
-def disk_of(mount: Mount, use: int) -> Disk | None:
+def disk_of(mount: Mount, use: int) -> NotedDisk | None:
     """Return a mount as a noted disk, unless its path leads elsewhere."""
-    return in_place_of(Disk(mount.point, _kind_of(mount), "", use))
+    return in_place_of(NotedDisk(mount.point, _kind_of(mount), "", use))
 
 
 def room_at(path: str) -> int | None:
@@ -121,9 +121,9 @@ class DiskHold:
     """Some disks that are in use, until `close`. Its methods raise DiskAway."""
 
     def __init__(self) -> None:
-        self._held: dict[Disk, tuple[int, Mount]] = {}
+        self._held: dict[NotedDisk, tuple[int, Mount]] = {}
 
-    def add(self, disks: Iterable[Disk]) -> None:
+    def add(self, disks: Iterable[NotedDisk]) -> None:
         """Hold further disks."""
         for disk in disks:
             if disk not in self._held:
@@ -132,7 +132,7 @@ class DiskHold:
                 if now.kind != disk.kind or disk.uuid not in ("", now.uuid):
                     raise DiskAway(disk, EXCHANGED)
 
-    def path_to(self, disk: Disk) -> str:
+    def path_to(self, disk: NotedDisk) -> str:
         """Return a path to the top of a held disk, which outlasts a lazy unmount."""
         return f"/proc/self/fd/{self._held[disk][0]}"
 
@@ -141,7 +141,7 @@ class DiskHold:
         disk = max((each for each in self._held if each.has(path)), default=None)
         return "" if disk is None else self.path_to(disk) + path[len(disk.point) :]
 
-    def unmounted(self) -> Iterator[Disk]:
+    def unmounted(self) -> Iterator[NotedDisk]:
         """Yield the disks to which their paths no longer lead. Does not block."""
         for disk, (_, mount) in self._held.items():
             now = mount_table().get(mount.number)
@@ -153,7 +153,7 @@ class DiskHold:
         for disk in self.unmounted():
             raise DiskAway(disk, UNMOUNTED)
 
-    def try_out(self, disks: Iterable[Disk] | None = None) -> None:
+    def try_out(self, disks: Iterable[NotedDisk] | None = None) -> None:
         """Check that some of them answer, or that all are mounted and answer."""
         if disks is None:
             self.check()
@@ -174,7 +174,7 @@ class DiskHold:
             os.close(self._held.popitem()[1][0])
 
 
-def fault_of(disk: Disk) -> str:
+def fault_of(disk: NotedDisk) -> str:
     """Return why a disk is away, or ''."""
     try:
         with closing(DiskHold()) as hold:

@@ -55,7 +55,7 @@ from node.view.writes.outside_writes import OutsideWrites
 from node.workspace.loading import load_manifest
 from records.compat import NamedTuple
 from records.ended import HOME_IS_ABSENT, HOME_IS_GONE, RESULT_CHANGED
-from records.noted_disks import UNMOUNTED, Disk, Disks, parse_disks
+from records.noted_disks import UNMOUNTED, Disks, NotedDisk, parse_disks
 from records.units import format_size
 
 ATTEMPTS = 6  # then the result counts as lost; its worker may be restarting meanwhile
@@ -453,9 +453,9 @@ def _paths_of(manifest: Manifest, top: str) -> Iterator[str]:
     yield from ("/" + path for path in manifest.outside)
 
 
-def _disks_of(request: DeliveryRequest, paths: Iterable[str]) -> set[Disk]:
+def _disks_of(request: DeliveryRequest, paths: Iterable[str]) -> set[NotedDisk]:
     """Return the noted disks that some paths lead to."""
-    found: set[Disk] = set()
+    found: set[NotedDisk] = set()
     for path in paths:
         if len(found) == len(request.disks):
             break

@@ -216,6 +216,6 @@ class DiskWatch:
             self._counted_at = clock()
         free_disk = free_bytes(".") + reclaimable
         oom_kills = resources.oom_kills()
-        is_shared = self._store.shares_disk_with(self._work)
+        is_shared = os.stat(".").st_dev == os.stat(self._state).st_dev
         state = None if is_shared else free_bytes(self._state)
         return Inspection(free_memory, free_disk, reclaimable, oom_kills, memory, state)

@@ -41,7 +41,7 @@ from records.noted_disks import (
     SILENT,
     UNMOUNTED,
     WRITTEN,
-    Disk,
+    NotedDisk,
 )
 
 SAMPLE_S = 0.25
@@ -68,10 +68,12 @@ class CallersDisks:
         self._files = files
         self._needed = [disk for disk in record.disks if disk.use > REACHABLE]
         self._direct = [disk for disk in record.disks if disk.use >= DIRECT]
-        self._kept: list[Disk] = []  # Its paths lead to these after an unmount too.
+        self._kept: list[
+            NotedDisk
+        ] = []  # Its paths lead to these after an unmount too.
         self._hold = DiskHold()
         self._partial = PartialResults(journal, self._hold)
-        self._room: dict[Disk, Extremes] = {}  # without the disk of the workspaces
+        self._room: dict[NotedDisk, Extremes] = {}  # without the disk of the workspaces
         self._thread = files.loop.thread()
         self._is_over = False
 
@@ -189,7 +191,7 @@ class CallersDisks:
                     )
         return self._absence(self._direct)
 
-    def _absence(self, disks: list[Disk] | None = None) -> DiskAway | None:
+    def _absence(self, disks: list[NotedDisk] | None = None) -> DiskAway | None:
         try:
             self._hold.try_out(disks)
         except DiskAway as away:

@@ -137,7 +137,15 @@ GOOD = dict(
     MARK={"n": 1, "files": [DIGEST]},
     HOLDS={"n": 1, "w": V, "h": {DIGEST: [3, 1, A]}},
     FETCH=Order(GHOST, DIGEST, 1 << 20, A, spare=False, direct=True, hops=8)._asdict(),
-    NEWS=dict(name="n", addresses=["10.0.0.9"], term=2, conditions=CONDITIONS, on=True),
+    NEWS=dict(
+        name="n",
+        addresses=["10.0.0.9"],
+        term=2,
+        conditions=CONDITIONS,
+        on=True,
+        requirements=[],
+        disks=[["/mnt/usb", "ext4", "5f", 1]],
+    ),
 )
 OF_COMRADES = {*core.FRAMES, *replication.FRAMES} - core.GHOST_FRAMES
 OF_GHOSTS = {*core.GHOST_FRAMES, *replication.FRAMES}

@@ -330,7 +330,7 @@ def test_a_check_reports_the_conditions_that_hold_and_the_free_resources(box):
     true += ["worker:is me", "worker:tag gpu"]
     false = ["worker:has_command nosuch", "worker:has_file d/g", "worker:tag x"]
     assert box.holds(*true, *false) == true
-    ((_, memory, disk),) = box.of("on_found")
+    ((_, memory, disk, _),) = box.of("on_found")
     assert 0 < memory <= resources.measure().memory and disk > 0
     assert "no longer holds" in box.refused("true", conditions=("worker:has_file x",))
     assert "free memory" in box.refused("true", memory=1 << 60)

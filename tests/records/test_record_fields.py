@@ -14,10 +14,10 @@ from tests.support.versions.updates import Ghost, edit
 # a release, raise PROTOCOL and FORMAT in node/version.py, and here.
 PROTOCOL_AND_FORMAT = 14, 7
 FIELDS = {
-    "Record": "k o by who at id label re home c n del gu up free stop got fail lost "
-    "won waits map to val runs",
+    "Record": "k o by who at id label re home c n del gu up free stop got fail fails "
+    "disks lost won waits map to val runs",
     "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge "
-    "race most units start data halt to",
+    "race most units start data halt to disks",
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
     "pool plain missed trace pkg above home paths unlisted mount usage tools sudo cpu "
     "server lean unkept",

@@ -71,7 +71,7 @@ def answer(
     is_about_path = kind not in ("confirm", "note")
     disks = parse_disks(request.get("disks", ())) if is_about_path else ()
     try:
-        with served_from(disks, path, string(kind), source.disks):
+        with served_from(disks, path, string(kind), source.report):
             return _answer_one(source, request, node, holders)
     except Denied as denial:
         return join_message({"denied": denial.why, "path": denial.path})

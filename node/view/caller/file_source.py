@@ -29,6 +29,7 @@ from leoronic.inputs.remote_mounts import RemoteMounts
 from leoronic.inputs.small_files import ignore_rules
 from leoronic.inputs.tree import Tree, real_path, view_root
 from node.contents.content_store import ContentStore
+from node.contents.disk_presence import DiskAway
 from node.contents.seen_bytes import SeenBytes
 from node.disk import open_unblocked
 from node.errors import FileChanged, InputError
@@ -99,7 +100,6 @@ class FileSource:
         self._index = index
         self._scope = index.scope
         self._site = site
-        self.disks = site.contents.originals.disks
         self.mounts = mount_table()  # What it remembers holds only with these.
         self._exposure = Exposure(index.scope, site.own, _relayed(index, site))
         self._note_links(index.scope.directory, index.rows())
@@ -127,6 +127,10 @@ class FileSource:
     def scope(self) -> Scope:
         """That of the index."""
         return self._scope
+
+    def report(self, away: DiskAway) -> None:
+        """Let further tasks wait for a disk."""
+        self._site.contents.originals.disks.report(away)
 
     # --- names ------------------------------------------------------------------------
 

@@ -8,17 +8,17 @@ from __future__ import annotations
 
 import os
 from contextlib import closing, contextmanager
-from typing import Iterator
+from typing import Callable, Iterator
 
-from node.contents.disk_presence import DiskAway, DiskHold, NeededDisks
+from node.contents.disk_presence import DiskAway, DiskHold
 from node.view.entries import NO_DISK, Denied
 from node.view.places import is_within
-from records.noted_disks import REACHABLE, Disk, Disks
+from records.noted_disks import REACHABLE, Disks, NotedDisk
 
 
 @contextmanager
 def served_from(
-    disks: Disks, path: str, ask: str, needed: NeededDisks
+    disks: Disks, path: str, ask: str, report: Callable[[DiskAway], None]
 ) -> Iterator[None]:
     """Raise Denied unless a path's disks, among a job's, are there all the while."""
     try:
@@ -36,16 +36,16 @@ def served_from(
             if ask != "read":  # A name whose status fails is left out of an answer.
                 hold.try_out(own)
     except DiskAway as away:
-        needed.report(away)
+        report(away)
         raise Denied(NO_DISK, path) from None
 
 
-def _around(disks: Disks, path: str) -> list[Disk]:
+def _around(disks: Disks, path: str) -> list[NotedDisk]:
     real = os.path.realpath(path) if disks else path
     return [disk for disk in disks if disk.has(path) or disk.has(real)]
 
 
-def _is_reached_through(disk: Disk, folder: str) -> bool:
+def _is_reached_through(disk: NotedDisk, folder: str) -> bool:
     """Return whether a folder's listing would be another without a disk."""
     if disk.use == REACHABLE or not is_within(disk.point, folder):
         return False

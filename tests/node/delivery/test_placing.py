@@ -231,7 +231,7 @@ def test_a_disk_without_modes_times_or_links_still_gets_its_files(
     assert tree(home) == {"a": "2", "mine": "2", "mine.~1~": "1", "new": "2", "d/x": ""}
 
 
-def test_a_full_disk_is_reported_and_then_every_replaced_file_is_backed_up(
+def test_a_full_disk_is_reported_and_nothing_is_replaced_until_all_fits(
     machine, home, monkeypatch
 ):
     write(home, a="the only copy")
@@ -246,9 +246,9 @@ def test_a_full_disk_is_reported_and_then_every_replaced_file_is_backed_up(
     with monkeypatch.context() as patch:
         patch.setattr(staging, "write_all", small_disk)
         assert machine.deliver(ended).problems == ["moved: No space left on device"]
-    assert tree(home) == {"a": "new", "a.~1~": "the only copy"}
+    assert tree(home) == {"a": "the only copy"}
     assert not machine.deliver(ended).problems
-    assert sorted(tree(home)) == ["a", "a.~1~", "moved"]
+    assert tree(home) == {"a": "new", "moved": "the only copy"}
 
 
 @pytest.mark.parametrize("name", ["x" * 255, "\u00e9" * 127])
