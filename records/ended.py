@@ -23,6 +23,9 @@ NO_MACHINE = "no machine can run it; "  # begins the cause of a task that is giv
 HALTED = "cancelled by --halt"  # `given_up` of a task that is also deleted
 HOME_IS_GONE = "the directory has been moved or removed"  # ends a delivery's error
 HOME_IS_ABSENT = ", so the directory is absent"  # ends that of one which waits
+WITHDRAWN = (
+    "the run was cancelled, because "  # begins that of one which no longer waits
+)
 
 
 OUT_OF_ROOM = "it has run out of room for files"
@@ -79,9 +82,11 @@ def classify(stored: str) -> CauseKind:
 def is_repairable(delivery_error: str) -> bool:
     """Return whether a delivery has failed because of its destination.
 
-    Otherwise a part of the result was refused, and would be refused again.
+    Otherwise a part of the result was refused, and would be refused again; or its
+    caller no longer expects it.
     """
-    return any(text in delivery_error for text in _OF_DESTINATION)
+    is_known = any(text in delivery_error for text in _OF_DESTINATION)
+    return is_known and not delivery_error.startswith(WITHDRAWN)
 
 
 def was_returned(run: Run, kind: CauseKind) -> bool:

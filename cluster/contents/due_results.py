@@ -327,6 +327,8 @@ class DueResults:
             self._queue.set_undelivered(key, "")
 
     def _on_blocked(self, record: Record, why: str) -> None:
+        if record.delivery_error and not record.awaits_disk:  # It was withdrawn.
+            return
         # A new figure for the lacking room is not worth a write on every comrade.
         if _FIGURE.sub("", why) != _FIGURE.sub("", record.undelivered):
             self._queue.set_undelivered(record.key, why)

@@ -11,6 +11,8 @@ from commands.following.lookup import is_awaited, title
 from commands.port.call import Call
 from commands.port.errors import Refused
 from node.futures import NEVER
+from records.encoding import WORDS_CHARS
+from records.ended import WITHDRAWN
 from records.noted_disks import EXCHANGED
 from records.record import Record
 
@@ -24,7 +26,7 @@ class DiskAwaited(Refused):
         name = job_word(record)
         super().__init__(
             f"stopped waiting after {PATIENCE_S:.0f} s: {obstacle}. The job stays, and "
-            f"continues once that has passed. To follow it: leoronic_wait {name}"
+            f"continues when the disk is ready. To follow it: leoronic_wait {name}"
         )
         self.obstacle = obstacle
 
@@ -38,13 +40,33 @@ def advice_for(record: Record, obstacle: str) -> str:
     """Say how a job gets past an obstacle."""
     if obstacle.endswith(EXCHANGED):
         return f"Put it back, or use this one with: leoronic_retry {job_word(record)}"
-    return "The job continues once that has passed"
+    return "The job continues by itself when the disk is ready"
 
 
 def waiting_message(record: Record, obstacle: str) -> str:
     """Say what a task's job waits for."""
     name = record.label.name or title(record)
     return f"{name} waits, because {obstacle}. {advice_for(record, obstacle)}"
+
+
+async def cancel_run(call: Call, key: str, obstacle: str) -> str:
+    """Keep a run from taking effect after its script has gone on; return a message.
+
+    Results that it has are kept for leoronic_get, also by leoronic_clean.
+    """
+    core = call.core
+    record = core.queue.records.get(key)
+    advice = "type it again"
+    if record is not None and record.is_away:
+        core.queue.set_undelivered(key, (WITHDRAWN + obstacle)[:WORDS_CHARS])
+        advice = f"fetch its results with: leoronic_get {record.shown}"
+    else:
+        core.delete([key])
+    call.forget([key])
+    await call.sync()
+    return (
+        f"this run is cancelled, because {obstacle}. When the disk is ready, {advice}"
+    )
 
 
 class DiskWait:

@@ -43,6 +43,7 @@ from conditions import Condition, ConditionKind
 from records.compat import NamedTuple
 from records.ended import HALTED, OUTRUN, CauseKind, classify, is_repairable
 from records.keys import run_order
+from records.noted_disks import EXCHANGED
 from records.record import (
     LIVING,
     UNFINISHED,
@@ -315,12 +316,22 @@ def ending(record: Record) -> str:
     return text
 
 
+def delivering_verb(record: Record) -> str:
+    """Return the verb that completes a failed delivery, once its cause is gone.
+
+    A retry would repeat a task whose results have meanwhile arrived by themselves.
+    """
+    if record.awaits_disk and not record.delivery_error.endswith(EXCHANGED):
+        return "wait"
+    return "retry" if is_repairable(record.delivery_error) else "get"
+
+
 def delivery_advice(record: Record) -> str:
     """Say how to get the results of a task whose delivery has failed."""
     fetch = f"leoronic_get {record.shown} [DEST]"
     if record.awaits_disk:
         return advice_for(record, record.delivery_error)
-    if is_repairable(record.delivery_error):
+    if delivering_verb(record) == "retry":
         again = f"leoronic_retry {job_word(record)}"
         return f"Fetch them with: {fetch}, or fix that and type: {again}"
     return f"Fetch them with: {fetch}"

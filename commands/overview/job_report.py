@@ -163,7 +163,11 @@ class _Report:
         if self.width and sum(counts.values()) > 1:
             yield f"For each task: leoronic_why --all {name}"
         steps = []
-        if counts[FAILED] or counts[UNDELIVERED] or outcome.halted:
+        groups = outcome.groups[UNDELIVERED].values()
+        verbs = {reasons.delivering_verb(each.examples[0]) for each in groups}
+        if "get" in verbs:
+            steps.append(f"leoronic_get {name} {quote(outcome.first.home.directory)}")
+        if counts[FAILED] or "retry" in verbs or outcome.halted:
             steps.append(f"leoronic_retry {name}")
         files = [each for each in self._files if not each.file.is_filtered]
         yield from (x.notice(self._call) for x in self._files if x not in files)
@@ -171,7 +175,7 @@ class _Report:
             paths = [each.shown(self._call) for each in files]
             yield "Output is missing from " + listed(paths, 2)
             steps.append(files[0].remedy)  # It waits too.
-        elif counts[COMING] and not steps:
+        elif (counts[COMING] or "wait" in verbs) and not steps:
             steps.append(f"leoronic_wait {name}")
         if counts[DELETED] > outcome.halted and outcome.first.value:
             yield "For the deleted tasks, repeat the map with --resume"

@@ -25,7 +25,7 @@ start_temporary_node() {
 	[[ -w $parent ]] || parent=/tmp
 	TEMPORARY=$(mktemp -d "$parent/leoronic.XXXXXX") || die 111 'cannot create a temporary folder; set TMPDIR'
 	TEMPORARY=$(readlink -f -- "$TEMPORARY")
-	trap stop_temporary_node EXIT
+	trap 'warn_of_waiting_job $?; stop_temporary_node' EXIT
 	trap 'exit 130' INT
 	# Descriptor 36 closes even if this script is killed outright.
 	exec 36> >(exec &>/dev/null && trap '' INT TERM HUP && { read -r _ || stop_temporary_node; })
@@ -37,6 +37,12 @@ start_temporary_node() {
 	say 'using a temporary node, on this machine only'
 	# shellcheck disable=SC2154 # the launcher sets it
 	say "to add machines: ${leoronic__spelling%?} --background; ${leoronic__spelling}join USER@HOST"
+}
+
+# A job that waits for a disk would stay on any other node.
+warn_of_waiting_job() { # EXIT_CODE
+	[[ $1 == 1 && $(leoronic_get_queue --json 2>/dev/null </dev/null) =~ 'the disk at '|'a disk has refused ' ]] || return 0
+	say "the job ends with this temporary node. To keep the next one, first type: ${leoronic__spelling%?} --background"
 }
 
 launch_temporary_node() {

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from commands.adding.enqueue import add_to_queue
 from commands.following import lookup, reasons
-from commands.following.awaited_disks import DiskAwaited
+from commands.following.awaited_disks import DiskAwaited, cancel_run
 from commands.following.gaps import Gaps, OutputUnavailable
 from commands.following.printing import BOTH, read_piece
 from commands.following.task_list import TaskList
@@ -60,21 +60,24 @@ async def _collect(call: Call, records: list[Record], problems: list[str]) -> in
             await reading.expect(lookup.listing(call, records))
             for record in records:
                 del later[0]
-                unsuccessful = await wait.attend(
-                    call, lookup.listing(call, [record]), ()
-                )
-                problems += map(reasons.ending, unsuccessful)
+                problems += await _problems_of(call, record)
                 ended = call.core.queue.records.get(record.key, record)
                 gaps.note(ended, await _print_labelled(call, ended))
                 reading.on_printed(ended)
-    except DiskAwaited as awaited:
-        call.core.delete(keys)
-        raise Refused(f"this run is cancelled, because {awaited.obstacle}") from None
     except (Cancelled, Refused):  # The caller has left, or a task can never start.
         call.core.delete(keys)
         raise
     call.forget(keys)
     return max(gaps.report(call), reasons.report(call, problems))
+
+
+async def _problems_of(call: Call, record: Record) -> list[str]:
+    """Wait for a task, and say how it has ended unless it has succeeded."""
+    try:
+        unsuccessful = await wait.attend(call, lookup.listing(call, [record]), ())
+    except DiskAwaited as awaited:
+        return [await cancel_run(call, record.key, awaited.obstacle)]
+    return list(map(reasons.ending, unsuccessful))
 
 
 def _places(call: Call) -> tuple[dict[str, str], list[str]]:

@@ -140,7 +140,7 @@ async def _with_disks(
     for record in records:
         absence = await disks.absence(record)
         if absence and record.needs.reads_in_place:
-            again = f"Once that has passed, type: leoronic_retry {job_word(record)}"
+            again = f"When it is back, type: leoronic_retry {job_word(record)}"
             raise Refused(f"{absence}. {again}", nothing_added=True)
         if absence:
             others.setdefault(absence, record.shown)

@@ -10,7 +10,7 @@ from commands.adding.option_help import lists_options
 from commands.adding.options import Options
 from commands.bash import known_programs
 from commands.following import causes, lookup, reasons
-from commands.following.awaited_disks import DiskAwaited
+from commands.following.awaited_disks import DiskAwaited, cancel_run
 from commands.following.printing import BOTH
 from commands.following.progress import own_writer
 from commands.following.task_list import TaskList
@@ -98,7 +98,7 @@ async def finish_run(
             call, records, BOTH, observers=observers, from_first_attempt=True
         )
     except DiskAwaited as awaited:
-        raise _cancel_for_disk(call, record.key, awaited.obstacle) from None
+        raise Refused(await cancel_run(call, record.key, awaited.obstacle)) from None
     except (Cancelled, Refused) as end:  # The caller has left, or it can never start.
         if isinstance(end, Refused) and record.state is State.WAITING:
             call.err("this run is cancelled. Type it again after you have fixed this:")
@@ -110,19 +110,6 @@ async def finish_run(
     if built is not None:
         await give_hint(call, built, record.key, problems, missing_files)
     return (reasons.detail(problems[0]).get("exit") or 1) if problems else 0
-
-
-def _cancel_for_disk(call: Call, key: str, obstacle: str) -> Refused:
-    """Cancel a run, whose results must not arrive once its script has gone on."""
-    record = call.core.queue.records[key]
-    advice = "Type it again once that has passed"
-    if record.is_away:
-        advice = (
-            f"Once that has passed, fetch its results with: leoronic_get {record.shown}"
-        )
-    call.core.delete([key])
-    call.forget([key])
-    return Refused(f"this run is cancelled, because {obstacle}. {advice}")
 
 
 def _end_run(call: Call, record: Record) -> None:

@@ -50,7 +50,7 @@ class NodeReport(LoginNode, total=False):
     failing: list[tuple[str, str]]  # an address, and how dialling it ended
     failing_runs: list[str]  # the names of nodes on which all runs fail
     never: dict[str, str]  # task id -> why it cannot start
-    undelivered: dict[str, str]  # task id -> its title, and why delivery failed
+    undelivered: dict[str, tuple[str, str]]  # task id -> why, and the advice
 
 
 class Problem(NamedTuple):
@@ -76,7 +76,10 @@ def health_of_core(core: Core) -> dict[str, object]:
         ],
         "never": {task: why for task, why in blockers.items() if why},
         "undelivered": {
-            record.shown: f"{title(record)}: {record.delivery_error}"
+            record.shown: (
+                f"{title(record)}: {record.delivery_error}",
+                reasons.delivery_advice(record),
+            )
             for record in filter(None, map(core.queue.records.get, away))
             if record.delivery_error
         },
@@ -291,10 +294,10 @@ def _check_tasks(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem]
         what = f"{_examined(len(node['never']))} can't start, such as {task}: {why}"
         yield Problem(what, f"leoronic_why {task}")
     if node is next((other for other in nodes if other.get("undelivered")), None):
-        task, why = next(iter(node["undelivered"].items()))
+        why, advice = next(iter(node["undelivered"].values()))
         count = _examined(len(node["undelivered"]))
         what = f"the results of {count} were not delivered, such as {why}"
-        yield Problem(what, f"fix the cause, then: leoronic_get {task} [DEST]")
+        yield Problem(what, advice[0].lower() + advice[1:])
 
 
 CHECKS = (

@@ -107,7 +107,7 @@ async def prepare_to_continue(call: Call, earlier: TaskList) -> None:
             break
         name = earlier[0].label.name
         if call.core.now >= until and not await call.caller.is_at_prompt():
-            stays = f"The job {name} stays. Repeat the command once that has passed"
+            stays = f"The job {name} stays. Repeat the command when the disk is back"
             raise Refused(f"{absence}. {stays}", nothing_added=True)
         if not has_told:
             has_told = True

@@ -281,11 +281,11 @@ class Deliveries:
                 source = source or self._manifest(request, staging, top)
                 manifest = _result_in(source, request)
                 hold.add(_disks_of(request, _paths_of(manifest, top)))
+                self._stale.remove_listed(request.directory, request.disks, staging)
                 if request.may_rerun_here and self._meets_direct_write(
                     request, manifest
                 ):
                     return DeliveryOutcome(DeliveryStatus.LOST, REPEATED_AT_HOME)
-                self._stale.remove_listed(request.directory, staging.files())
                 self._stale.remove_of_result(top, manifest, request.origin, staging)
                 placement = ResultPlacement(
                     self._site, top, manifest, request.origin, request.overwrite
@@ -404,9 +404,11 @@ class Deliveries:
                 staging.disks = hold
                 staging.checks_room = request.was_blocked
                 yield staging
-        finally:
-            if staging.has_files and not any(hold.unmounted()):
-                journal.end_staging(request.directory, prefix)
+            hold.check()
+        except BaseException:  # Its files may be out of reach until a disk is back.
+            journal.abandon_staging(request.directory, prefix)
+            raise
+        journal.end_staging(request.directory, prefix)
 
     def _manifest(self, request: DeliveryRequest, staging: Staging, top: str) -> str:
         """Return the path of a large manifest: in the store, or else staged."""

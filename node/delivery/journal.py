@@ -49,6 +49,7 @@ SETUP = """
 """
 INSERT = "REPLACE INTO delivered VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
 PRUNE = "DELETE FROM {0} WHERE number <= (SELECT max(number) FROM {0}) - ?"
+OF_DELIVERY = "WHERE directory = ? AND prefix = ? AND process = ?"
 WITHHOLD = "REPLACE INTO withheld VALUES (?, ?)"
 ADMIT = "DELETE FROM withheld WHERE root = ? AND task = ?"
 
@@ -178,11 +179,25 @@ class Journal:
 
     def end_staging(self, directory: str, prefix: str) -> None:
         """Record that it has none left."""
-        statement = "DELETE FROM staging WHERE directory = ? AND prefix = ?"
-        self._query(statement, [os.fsencode(directory), prefix], tuple)
+        statement = "DELETE FROM staging " + OF_DELIVERY
+        self._query(statement, [os.fsencode(directory), prefix, self._process], tuple)
+
+    def abandon_staging(self, directory: str, prefix: str) -> None:
+        """Leave the removal of its temporary files to a later delivery."""
+        statement = "UPDATE staging SET process = '' " + OF_DELIVERY
+        self._query(statement, [os.fsencode(directory), prefix, self._process], tuple)
+
+    def forget_staging(self, directory: str, prefix: str, folder: str) -> None:
+        """Record that a later delivery has removed them from a folder."""
+        statement = (
+            "DELETE FROM staging WHERE directory = ? AND prefix = ? AND folder = ?"
+        )
+        self._query(
+            statement, [os.fsencode(directory), prefix, os.fsencode(folder)], tuple
+        )
 
     def abandoned_staging(self, directory: str) -> list[tuple[str, str]]:
-        """Return the prefixes and folders that earlier processes have recorded."""
+        """Return the prefixes and folders that were left, also by earlier processes."""
         return self._query(
             "SELECT prefix, folder FROM staging WHERE directory = ? AND process != ?",
             [os.fsencode(directory), self._process],

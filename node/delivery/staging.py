@@ -104,11 +104,6 @@ class Staging:
         elif not self._write(_inline(manifest, entry), entry.digest, path):
             raise ContentUnavailable(entry.path)
 
-    @property
-    def has_files(self) -> bool:
-        """Whether any folder may have had one of its files."""
-        return bool(self._folders)
-
     def check_room(self, size: int, folder: str) -> None:
         """With `checks_room`, raise OSError unless so many bytes fit into a folder."""
         room = room_at(folder) if self.checks_room else None

@@ -1,4 +1,4 @@
-"""Removing the temporary files of deliveries that a crash or an update cut off.
+"""Removing the temporary files of deliveries that a crash or a lost disk cut off.
 
 The journal lists the folders in which a delivery has such files, so the next delivery
 to that directory finds them. Releases up to 1.4 kept no list, and a power cut may lose
@@ -14,41 +14,49 @@ from __future__ import annotations
 
 import os
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import lru_cache
-from typing import Container, Iterable
+from typing import Iterable
 
 from leoronic.inputs.tree import real_path
+from node.contents.disk_presence import DiskAway, DiskHold
 from node.contents.filesystem import PART_PREFIX
 from node.contents.manifest import Manifest, parents
 from node.delivery.conflicts import Origin
 from node.delivery.in_place import MARK
 from node.delivery.journal import Journal
 from node.delivery.staging import Staging, prefix_of
+from node.delivery.syncing import sync_all
+from records.noted_disks import Disks
 
 LISTINGS_MAX = 64  # are remembered, since the results of a job share their folders
 
 
 class StaleTemporaries:
-    """What earlier processes of this node have left."""
+    """What earlier deliveries of this node have left."""
 
     def __init__(self, journal: Journal) -> None:
         self._journal = journal
         self._started_ns = time.time_ns()
         self._temporaries_in = lru_cache(LISTINGS_MAX)(_temporaries_in)
 
-    def remove_listed(self, directory: str, own: Container[str]) -> None:
-        """Clear up after all deliveries to a directory that the journal knows.
+    def remove_listed(self, directory: str, disks: Disks, staging: Staging) -> None:
+        """Clear up after all earlier deliveries to a directory that the journal knows.
 
-        The `own` files of the present delivery stay.
+        Folders on those of some disks that are away are left for later.
         """
-        abandoned = self._journal.abandoned_staging(directory)
-        for prefix, folder in abandoned:
-            names = self._temporaries_in(folder)
-            paths = (f"{folder}/{name}" for name in names if name.startswith(prefix))
-            _remove(path for path in paths if path not in own)
-        for prefix in {prefix for prefix, _ in abandoned}:
-            self._journal.end_staging(directory, prefix)
+        listed = lru_cache(LISTINGS_MAX)(_temporaries_in)
+        for prefix, folder in self._journal.abandoned_staging(directory):
+            with suppress(DiskAway), closing(DiskHold()) as hold:
+                hold.add(disk for disk in disks if disk.has(folder))
+                paths = {
+                    f"{folder}/{n}" for n in listed(folder) if n.startswith(prefix)
+                }
+                _remove(paths.difference(staging.files()))
+                with suppress(OSError):
+                    sync_all([folder] if paths else [])
+                hold.try_out()
+                self._journal.forget_staging(directory, prefix, folder)
 
     def remove_of_result(
         self, top: str, manifest: Manifest, origin: Origin, staging: Staging

@@ -21,6 +21,7 @@ import pytest
 
 from tests.support.clusters.large_data import library
 from tests.support.faults.removable_disks import files_in, filled, removable_disk
+from tests.support.helpers import until
 from tests.support.machines import netlab
 from tests.support.machines.bare_lan import CALLER, HOST, USERS, Setup, bare_lan
 from tests.support.machines.netlab import long, run
@@ -134,7 +135,7 @@ class Night:
 
 
 @contextmanager
-def machines_and_disks(rng):
+def machines_and_disks(rng, worker_mb=300):
     """Yield a LAN, and the disks that its laptop has at /mnt/lib and /mnt/out."""
     netlab.require()
     with ExitStack() as stack:
@@ -146,7 +147,7 @@ def machines_and_disks(rng):
         disks = [
             stack.enter_context(removable_disk(p, USERS["ann"], 128)) for p in points
         ]
-        worker = Setup(HOST, disk_mb=300, follows_mounts=True)
+        worker = Setup(HOST, disk_mb=worker_mb, follows_mounts=True)
         other = worker._replace(is_ghost=rng.random() < 0.5)
         laptop = CALLER._replace(
             disk_mb=400,
@@ -196,6 +197,29 @@ def runs_of(laptop, path):
     song = path.partition("music/")[2].partition(".")[0]
     ids = [row["id"] for row in laptop.rows() if song and song in row["command"]]
     return laptop.check("\n".join(f"leoronic_why {each}" for each in ids))
+
+
+@pytest.mark.ci
+def test_waiting_results_do_not_fill_the_workers():
+    with machines_and_disks(random.Random(1), worker_mb=100) as (lan, (_, out)):
+        laptop = lan.first
+        lan.drain_callers()
+        line = "sleep 0.2; yes {} | head -c 3M >{}"
+        with filled(out.point):
+            laptop.check(
+                f"cd /mnt/out; leoronic_map --no-wait --name job '{line}' -- {{1..32}}"
+            )
+            why = "leoronic_why --all job | grep -c 'no room for more results' || :"
+            until(
+                "it is held back",
+                lambda: (
+                    int(laptop.check(why)) and "running" not in laptop.states().values()
+                ),
+            )
+            assert set(laptop.states().values()) == {"done", "waiting"}
+            assert all(worker.used_bytes() < 60 << 20 for worker in lan.workers)
+        assert await_end(laptop) == []
+        assert list(map(len, files_in(out.point).values())) == [3 << 20] * 32
 
 
 @pytest.mark.timeout(600)

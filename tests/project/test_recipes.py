@@ -151,14 +151,20 @@ def test_one_large_file(bash, folder):
     assert first + second == 22_000
 
 
-def test_a_library(bash):
+def test_a_library(bash, home):
     requires.programs("ffmpeg")
     film = "-f lavfi -i testsrc=d=1:r=9:s=640x480 -c:v rawvideo -pix_fmt yuv420p"
     bash(f"mkdir -p films/old; ffmpeg {film} 'films/old/a b.mkv'")
-    assert "read in place" in bash("exec 2>&1\n" + recipe("A library"))
-    probe = "ffprobe -show_entries stream=nb_frames -of csv=p=0 small/films/old/*.mp4"
+    night, morning = fenced("sh", GUIDE["A library"])
+    night = "exec 2>&1\n" + night.replace("/mnt/usb", "../usb")
+    (home / "usb").mkdir()
+    assert "read in place" in bash(night)
+    probe = "ffprobe -show_entries stream=nb_frames -of csv=p=0 ../usb/films/old/*.mp4"
     assert bash(probe) == "9\n"
-    assert "skipping 1 value" in bash("exec 2>&1\n" + recipe("A library"))
+    assert "ffmpeg -v error -y -i {}" in bash("exec 2>&1\n" + morning)
+    assert "skipping 1 value" in bash(night)
+    bash("rm -r ../usb/films; " + night.replace("--resume", "--remake"))
+    assert bash(probe) == "9\n"
 
 
 def test_a_venv(bash, folder):

@@ -133,6 +133,23 @@ def test_results_reach_a_disk_that_is_mounted_after_the_nodes_start(
     assert files_in(disk.point / "o") == files_in(caller.folder) == files
 
 
+@in_ways(Way.FULL)
+@pytest.mark.parametrize("fault", ["unmount", extra("pull")])
+def test_a_delivery_that_loses_its_disk_leaves_no_temporary_file(caller, disk, fault):
+    line = "mkdir -p ../usb/{}/b; seq 1500 | split -l1 -a4 -d - ../usb/{}/b/"
+    caller.check(f"{LATER} '{line}' -- a")
+    while not any(disk.point.glob("a/b/*")):
+        time.sleep(0.002)
+    getattr(disk, fault)()
+    if disk.is_mounted:
+        disk.unmount()
+    disk.mount()
+    await_delivery(caller)
+    assert files_in(disk.point) == {
+        f"a/b/{n:04}": b"%d\n" % (n + 1) for n in range(1500)
+    }
+
+
 @in_ways(Way.LOCAL)
 def test_a_run_at_home_keeps_its_disk_through_a_lazy_unmount(caller, disk):
     gate = Gate(caller)
@@ -252,7 +269,9 @@ def test_a_later_mount_below_the_disk_is_accepted(caller, disk):
 
 
 @in_ways(Way.PLAIN)
-@pytest.mark.parametrize("how", ["retry", extra("resume")])
+@pytest.mark.parametrize(
+    "how", ["wait", extra("why"), extra("doctor"), extra("resume")]
+)
 def test_a_refused_delivery_is_repeated_on_request_without_a_new_run(caller, how):
     gate = Gate(caller)
     line = f"leoronic_map --resume --name job '{gate.line}; echo >>{{}}' -- a"
@@ -262,8 +281,10 @@ def test_a_refused_delivery_is_repeated_on_request_without_a_new_run(caller, how
     gate.open()
     code, _, err = caller.sh(WAIT)
     assert code == 1 and "Permission denied" in err
+    asking = {"why": "leoronic_why job", "doctor": "leoronic_doctor | grep -A2 deliver"}
+    err = "".join(caller.sh(asking[how])[1:]) if how in asking else err
     caller.folder.chmod(0o755)
-    caller.check(advised(err) if how == "retry" else line)
+    caller.check(line if how == "resume" else advised(err))
     assert (files_in(caller.folder), gate.starts) == ({"a": b"\n\n"}, 1)
 
 
@@ -284,6 +305,44 @@ def test_a_job_outlasts_the_server_of_its_disk(caller, kind):
         share.mount()
         await_delivery(caller)
         assert files_in(share.folder) == doubled(files)
+
+
+@in_ways(Way.PLAIN)
+def test_a_chain_arrives_in_its_order_with_the_line_of_the_report(caller, disk):
+    gate = Gate(caller)
+    first = f"leoronic_add --name first '{gate.line}; head -c 3M /dev/zero >r'"
+    caller.check(f"{first}; {LATER} --after first 'echo {{}} >r' -- last", disk.point)
+    with filled(disk.point, leaving=1 << 20):
+        gate.open()
+        until(
+            "both wait",
+            lambda: all(
+                "No space" in (r["reason"] or "") and r["state"] == "done"
+                for r in rows_of(caller)
+            ),
+        )
+        report = caller.sh("leoronic_why job")[2]
+    caller.check(advised(report), cwd="/")
+    assert files_in(disk.point) == {"r": b"last\n"}
+
+
+@in_ways(Way.LOCAL)
+def test_a_retry_writes_nothing_beneath_a_mount_point(caller, disk):
+    library(caller.folder)
+    gate = caller.shared / "go"
+    line = f"'test -e {gate} && cp {{}} ../usb/{{}}'"
+    caller.sh(
+        f"leoronic_map --name job {line} -- x; leoronic_map --name large {line} -- ?"
+    )
+    gate.touch()
+    disk.unmount()
+    code, _, err = caller.sh("leoronic_retry large")
+    assert code == 1 and AWAY in err
+    assert "stored input files" in caller.sh("leoronic_retry job")[2]
+    assert AWAY in caller.sh("leoronic_wait --timeout 2 job")[2]
+    disk.mount()
+    caller.check(advised(err) + "; leoronic_wait large")
+    assert files_in(disk.point) == files_in(caller.folder)
 
 
 @in_ways(Way.FULL)
@@ -338,7 +397,9 @@ def test_only_a_prompt_waits_for_a_disk_without_a_limit(caller, disk):
         ]
         for screen in screens:
             read_until(screen, "waits, because")
-        resuming = threads.submit(caller.sh, line + " c")
+        resuming = threads.submit(
+            caller.sh, line.replace("--resume", "--remake") + " c"
+        )
 
         code, out, err = mapping.result()
         assert (code, out) == (1, "a\nb\n") and AWAY in err and "job stays" in err, err
@@ -354,6 +415,8 @@ def test_only_a_prompt_waits_for_a_disk_without_a_limit(caller, disk):
             read_until(screen, "exit 0.")
     caller.check(advised(err))
     assert files_in(disk.point) == {"a": b"a\n", "b": b"b\n"}
+    caller.check("leoronic_retry all")
+    assert files_in(caller.folder) == {}
     caller.check(advised(of_run))
     assert "r" in files_in(caller.folder)
     caller.check(line + " c")

@@ -210,6 +210,7 @@ def small_disk():
         subprocess.run(["umount", "--lazy", directory], check=True)
 
 
+@pytest.mark.extra  # The run waits for 30 s.
 def test_a_full_home_fails_the_call_and_keeps_the_result(caller, small_disk):
     home, user = caller.folder, caller.sh
     small_disk(home, "1M")

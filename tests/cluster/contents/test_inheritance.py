@@ -1,11 +1,17 @@
 """The results that a chain of tasks hands on, and when they are kept and delivered."""
 
+from functools import reduce
+from itertools import permutations
+
 import pytest
 
 from cluster.contents.due_results import AT_ONCE, SMALL_WEIGHT, Delivery
 from cluster.effects import Bring
 from records import table
+from records.encoding import decode, text_of
+from records.merging import absorb
 from records.needs import File, Needs, Workspace
+from records.noted_disks import NEEDED, NotedDisk
 from records.record import SMALL_BYTES, NewTask, Phase, State
 from roles.result_locations import ResultLocator
 from tests.support.fakes.core_network import Lan
@@ -198,3 +204,41 @@ def test_a_result_waits_at_home_for_the_end_that_it_has_overtaken(code):
     comrade.core.on_delivery(first, earlier_run, Delivery.DELIVERED)
     assert second in brought if code else brought == [first]
     assert sorted(brought + comrade.brought()) == [first, second]
+
+
+def test_results_that_wait_for_a_disk_take_turns_and_then_nothing_is_polled():
+    comrade = DrainedComrade()
+    core, label = comrade.core, "job/1-" + W
+    keys = [comrade.add(label=label) for _ in range(50)]
+    runs = {key: comrade.end(key) for key in keys}
+
+    def attempts(outcome, after_s=0.0):
+        core.wake(core.now + after_s)
+        tried = comrade.brought()
+        for key in tried:
+            core.on_delivery(key, runs[key], outcome, f"(it lacks {core.now})")
+        return tried
+
+    assert attempts(Delivery.BLOCKED) == keys
+    version = core.queue.version
+    assert attempts(Delivery.BLOCKED) == []
+    assert [attempts(Delivery.BLOCKED, 1) for _ in range(3)] == [[k] for k in keys[:3]]
+    assert core.queue.version == version
+    assert attempts(Delivery.DELIVERED, 1) == [keys[3]]
+    assert attempts(Delivery.DELIVERED) == keys[4:] + keys[:3]
+    core.next_at = core.now + 1000
+    core.deliveries.flush()
+    assert core.next_at == core.now + 1000
+    assert not (core.deliveries.away or core.scheduler.disks.waiting_bytes)
+
+
+def test_the_latest_error_of_a_delivery_wins_in_either_order():
+    comrade = DrainedComrade()
+    key, queue = comrade.add(), comrade.core.queue
+    texts = []
+    for why in "b", "", "a":
+        queue.set_undelivered(key, why)
+        queue.accept_disks(key, (NotedDisk("/mnt", "ext4", why, NEEDED),))
+        texts.append(text_of(queue.records[key]))
+    for order in permutations(texts):
+        assert text_of(reduce(absorb, map(decode, order))) == texts[-1]

@@ -125,7 +125,7 @@ def node(number):
         ("problems", [["a database was set aside", "ls"]], "was set aside", "ls"),
         (
             "undelivered",
-            {"t": "t: full"},
+            {"t": ["t: refused", "Fetch them with: leoronic_get t"]},
             "1 task were not delivered",
             "leoronic_get t",
         ),
