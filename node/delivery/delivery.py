@@ -49,6 +49,7 @@ from node.legacy.format4 import result_of_full_view
 from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Loop
+from node.runs import partial_results
 from node.transfer.fetching import STALL_S, Transfers
 from node.view.directory_index import parse_index
 from node.view.writes.outside_writes import OutsideWrites
@@ -321,7 +322,10 @@ class Deliveries:
         origin = request.origin
         placed = self._site.journal.of_run(origin.run + OUTSIDE)
         for path, entry in manifest.outside.items():
-            status = status_of(_root(request) + path)
+            full = _root(request) + path
+            status = status_of(full)
+            if os.path.lexists(full + partial_results.ENDING):
+                return True
             if entry.kind is Kind.FILE and path not in placed and status is not None:
                 if not entry.base or is_touched_since(status, origin.added_ns):
                     return True

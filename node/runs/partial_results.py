@@ -19,6 +19,7 @@ from contextlib import suppress
 
 from node.contents.disk_presence import DiskHold
 from node.contents.filesystem import status_of
+from node.disk import sync
 from records.compat import Protocol
 from records.record import Record
 from records.targets import Sharing
@@ -39,7 +40,7 @@ class PartialResults:
     def __init__(self, journal: StartJournal, hold: DiskHold) -> None:
         self._hold = hold
         self._journal = journal
-        self._new: dict[str, list[str]] = {}  # by task: its targets that were absent
+        self._paths: dict[str, list[str]] = {}  # by task: those that may be set aside
 
     def set_aside(self, record: Record) -> None:
         """Prepare for a run of a task."""
@@ -55,7 +56,7 @@ class PartialResults:
         new = [
             p for p, plain, then in zip(paths, own, first) if p != plain and not then
         ]
-        self._new[record.key] = new if noted else []
+        self._paths[record.key] = paths if noted or len(record.runs) > 1 else []
         if noted and all(then in ("", each) for then, each in zip(first, now)):
             for path in new:
                 with suppress(OSError):
@@ -64,20 +65,21 @@ class PartialResults:
 
     def settle(self, task: str, has_ended: bool, has_succeeded: bool) -> None:
         """Conclude after a run. Unless the task `has_ended`, another one follows."""
-        if task not in self._new:
+        if task not in self._paths:
             return
-        for path in self._new.pop(task):
+        for path in self._paths.pop(task):
             with suppress(OSError):
                 if not os.path.lexists(path):
                     os.rename(path + ENDING, path)
                 elif has_ended and has_succeeded:
                     os.unlink(path + ENDING)
+                    sync(os.path.dirname(path))
         if has_ended:
             self._journal.note_start(task, "")
 
     def restore_all(self) -> None:
         """Conclude for the tasks that have not started after all."""
-        for task in list(self._new):
+        for task in list(self._paths):
             self.settle(task, has_ended=False, has_succeeded=False)
 
 

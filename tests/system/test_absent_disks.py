@@ -123,9 +123,11 @@ def test_results_reach_a_disk_that_is_mounted_after_the_nodes_start(
     node.stop()
     disk.unmount()
     node.start()
-    caller.check(
-        "leoronic_drain" if node is not caller.worker else ":", from_ghost=from_ghost
-    )
+    if node is not caller.worker:
+        until(
+            "it is drained",
+            lambda: not caller.sh("leoronic_drain", from_ghost=from_ghost)[0],
+        )
     gate.open()
     await_reason(caller, AWAY)
     disk.mount()
