@@ -93,6 +93,11 @@ class Node:
         """Return the digests that this node's store must not evict. This is a scan."""
         raise NotImplementedError
 
+    @property
+    def are_tasks_waiting(self) -> bool:
+        """Whether any task waits for a worker."""
+        raise NotImplementedError
+
     def needed_disks(self) -> Disks:
         """Return the disks of this machine that unfinished tasks have noted."""
         raise NotImplementedError

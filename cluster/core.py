@@ -539,6 +539,11 @@ class Core(Node):
                 needed.update(file.digest for file in record.needs.files)
         return needed
 
+    @property
+    def are_tasks_waiting(self) -> bool:
+        """Whether any task waits for a worker."""
+        return self.scheduler.ready
+
     def needed_disks(self) -> Disks:
         """Return the disks of this machine that unfinished tasks have noted."""
         offer = self.executor.offer

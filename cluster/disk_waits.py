@@ -28,7 +28,10 @@ def obstacle_of(core: Core, record: Record) -> str:
 
 def _of_job(core: Core, record: Record) -> str:
     caller = core.scheduler.caller_of(record)
-    faults = caller.disk_faults if caller else {}
+    faults = dict(caller.disk_faults) if caller else {}
+    if record.disks and not (caller and caller.is_open):  # Others may share its disks.
+        for worker in core.scheduler.workers.values():
+            faults.update(worker.disk_faults)
     was_missed = core.scheduler.disks.was_missed(record)
     for disk in filter(faults.__contains__, record.disks):
         if was_missed or disk.use > REACHABLE or faults[disk] == FULL:

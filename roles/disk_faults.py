@@ -47,8 +47,13 @@ class DiskFaults:
                     self._watch(disk, "")
 
     def _on_away(self, away: DiskAway) -> None:
-        if away.disk in self._needed.disks and away.disk not in self._faults:
+        if away.disk not in self._faults:
             self._watch(away.disk, away.fault)
+
+    def _is_needed(self, disk: NotedDisk) -> bool:
+        """Another machine's tasks may use it too, but only while it is mounted here."""
+        is_shared = self._core.are_tasks_waiting and is_listed(disk)
+        return is_shared or disk in self._needed.disks
 
     def _watch(self, disk: NotedDisk, fault: str) -> None:
         self._set(disk, fault)
@@ -61,7 +66,7 @@ class DiskFaults:
             )
 
         try:
-            while disk in self._needed.disks:
+            while self._is_needed(disk):
                 self._set(disk, await self._loop.in_thread(look))
                 if not self._faults[disk]:
                     break

@@ -20,9 +20,10 @@ from node.runs.shared_way import SharedWay
 from node.view.worker.view_servers import ViewServers
 from node.workspace.run_files import RunFiles
 from records import submitter
+from records.noted_disks import DIRECT
 from records.record import Content, Record, State
 from records.submitter import DIRECTORY_NAME
-from records.ways import Way, way_of
+from records.ways import Way, may_write_outside, way_of
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -110,23 +111,29 @@ class NodeFiles:
             journal = journal_of(self._owner.config.home)
             way = DirectWrites(way, self.views(), journal, runs)
         piece = record.needs.piece
-        caller = record.needs.submitter
         if piece is not None:
             from node.runs.piped_input import PipedInput
 
             way = PipedInput(way, self.runs, record, piece, recorder)
-        if (
-            caller
-            and record.disks
-            and caller.is_at(self._offer["lasting_id"], self._offer["site"])
-        ):
-            from node.delivery.journal import journal_of
-            from node.runs.callers_disks import CallersDisks
+        return self._with_disks(way, runs) if record.disks else way
 
-            way = CallersDisks(
-                way, self.runs, runs, journal_of(self._owner.config.home)
-            )
-        return way
+    def _with_disks(self, way: RunWay, runs: Sequence[GrantedRun]) -> RunWay:
+        """Add a guard to a way, if its runs may use their caller's disks themselves."""
+        key, record = runs[0]
+        caller = record.needs.submitter
+        offer = self._offer
+        is_local = caller is not None and caller.is_at(
+            offer["lasting_id"], offer["site"]
+        )
+        is_direct = any(disk.use >= DIRECT for disk in record.disks)
+        if not (is_local or (is_direct and may_write_outside(record.runs[key]))):
+            return way
+        from node.delivery.journal import journal_of
+        from node.runs.callers_disks import CallersDisks
+
+        journal = journal_of(self._owner.config.home)
+        views = None if is_local else self.views()
+        return CallersDisks(way, self.runs, runs, journal, views)
 
     def _way_for(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
         """Return the object that prepares the files of these runs, by their way."""

@@ -23,15 +23,15 @@ def awaited_disk(pairing: Pairing) -> str:
     if submitter is None or not (faults or worker.disk_faults):
         return ""
     is_local = submitter.is_at(worker.lasting_id, worker.site)
-    if is_local:
-        faults = {**faults, **worker.disk_faults}
-    needs_all = is_local or pairing.needs.reads_in_place or not submitter.may_repeat
+    faults = {**faults, **worker.disk_faults}  # It may have mounted the same disk.
+    needs_all = pairing.needs.reads_in_place or not submitter.may_repeat
     for disk in filter(faults.__contains__, record.disks):
+        is_direct = is_local or disk in worker.disk_faults
         if faults[disk] == FULL:
             writes = disk.use == WRITTEN or DISK in pairing.restrictions.awaits
-            must_wait = is_local and writes
+            must_wait = is_direct and writes
         else:
-            must_wait = needs_all and disk.use > REACHABLE
+            must_wait = (is_direct or needs_all) and disk.use > REACHABLE
             must_wait |= pairing.context.disks.was_missed(record)
         if must_wait:
             return disk.shown(faults[disk])

@@ -90,6 +90,7 @@ class Originals:
             self._on_found(digest, size)
 
     def _changed(self, digest: str, path: str) -> FileChanged:
+        self.disks.check_around(path)  # A failing disk may also return too few bytes.
         if self.has(digest):
             self.sizes[digest] = 0
             self._on_changed(digest, path)

@@ -1,4 +1,4 @@
-"""Guarding the disks that a run uses on its caller's own machine (D25).
+"""Guarding the disks that a run uses on its caller's machine, or shares with it (D25).
 
 Such a run reads and writes the paths outside its directory itself. So it starts only if
 their disks are there, and its view keeps them through a lazy unmount. It is void if one
@@ -32,6 +32,7 @@ from node.running.interfaces import (
 )
 from node.running.storage_guard import Extremes
 from node.runs.partial_results import PartialResults, StartJournal
+from node.view.worker.view_keeper import ViewKeeper
 from node.workspace.run_files import RunFiles
 from records.ended import Lack, Void
 from records.noted_disks import (
@@ -53,7 +54,10 @@ WAS_FULL = "was full"
 
 
 class CallersDisks:
-    """A run's way, with a guard on its noted disks."""
+    """A run's way, with a guard on its noted disks.
+
+    `views` is given on another machine, where only shared mounts are used directly.
+    """
 
     def __init__(
         self,
@@ -61,16 +65,16 @@ class CallersDisks:
         files: RunFiles,
         runs: Sequence[GrantedRun],
         journal: StartJournal,
+        views: ViewKeeper | None,
     ) -> None:
         record = runs[0].record
         self._runs = runs
+        self._views = views
         self._way = way
         self._files = files
         self._needed = [disk for disk in record.disks if disk.use > REACHABLE]
         self._direct = [disk for disk in record.disks if disk.use >= DIRECT]
-        self._kept: list[
-            NotedDisk
-        ] = []  # Its paths lead to these after an unmount too.
+        self._kept: list[NotedDisk] = []  # Its view has these after an unmount too.
         self._hold = DiskHold()
         self._partial = PartialResults(journal, self._hold)
         self._room: dict[NotedDisk, Extremes] = {}  # without the disk of the workspaces
@@ -82,8 +86,7 @@ class CallersDisks:
     async def prepare(self) -> PreparedRun:
         """Hold the disks, and prepare the way. Raises DiskAway."""
         try:
-            await self._thread.submit(self._begin)
-            task = await self._way.prepare()
+            task = await self._prepare_way()
             if task.followers and self._direct:
                 await self._thread.submit(self._set_aside, 1, 1 + len(task.followers))
             self._hold.check()
@@ -96,9 +99,22 @@ class CallersDisks:
             spawn(self._keep_sampling())
         if task.view is None:
             return task
-        self._kept = self._direct  # The directory's own mount keeps its disk.
-        pins = [["pin", d.point] for d in self._direct if not d.has(task.directory)]
+        self._kept = self._direct  # At home, the directory's own mount keeps its disk.
+        loose = (d for d in self._direct if self._views or not d.has(task.directory))
+        pins = [["pin", disk.point] for disk in loose]
         return task._replace(view=task.view._replace(steps=pins + task.view.steps))
+
+    async def _prepare_way(self) -> PreparedRun:
+        if self._views is None:
+            await self._thread.submit(self._begin)
+            return await self._way.prepare()
+        key, record = self._runs[0]
+        job = await self._views.job_of(record, key)
+        task = await self._way.prepare()  # It does without a view if a mount hangs.
+        self._needed = self._direct = job.shared_disks if task.view else []
+        if self._needed:
+            await self._thread.submit(self._begin)
+        return task
 
     def _begin(self) -> None:
         self._hold.add(self._needed)
@@ -141,6 +157,8 @@ class CallersDisks:
     async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
         """Have the way keep the results, and void the runs that a disk has failed."""
         loop = self._files.loop
+        if not self._needed:
+            return await self._way.collect(runs)
         try:
             collected = await self._way.collect(runs)
             answered = Event(loop.timers)
@@ -165,15 +183,16 @@ class CallersDisks:
             away = common or (self._absence() if has_failed else None)
             away = away or self._shortage(run)
             judged.append(CollectedRun(void=self._void(run, away)) if away else each)
-            has_ended = run.is_wanted and not judged[-1].void
-            self._partial.settle(run.record.key, has_ended, run.has_succeeded)
+            if away and not run.record.runs[run.key].is_sealed:
+                self._partial.set_aside(run.record)  # It may go to another machine.
+            elif run.is_wanted and not each.void:
+                self._partial.settle(run.record.key, run.has_succeeded)
         if runs[-1].is_last:  # The user may unmount them as soon as the task has ended.
             self._release()
         return judged
 
     def _release(self) -> None:
         self._room = {}
-        self._partial.restore_all()
         self._hold.close()
 
     def _fault_of_writes(self) -> DiskAway | None:

@@ -43,7 +43,7 @@ class PartialResults:
         self._paths: dict[str, list[str]] = {}  # by task: those that may be set aside
 
     def set_aside(self, record: Record) -> None:
-        """Prepare for a run of a task."""
+        """Prepare for the next run of a task."""
         own = [t.path for t in record.needs.targets if t.sharing is Sharing.OWN]
         paths = [self._hold.path_of(path) or path for path in own]
         if ">>" in record.command or paths == own:
@@ -63,24 +63,18 @@ class PartialResults:
                     if stat.S_ISREG(os.lstat(path).st_mode):
                         os.rename(path, path + ENDING)
 
-    def settle(self, task: str, has_ended: bool, has_succeeded: bool) -> None:
-        """Conclude after a run. Unless the task `has_ended`, another one follows."""
+    def settle(self, task: str, has_succeeded: bool) -> None:
+        """Conclude after a run that counts."""
         if task not in self._paths:
             return
         for path in self._paths.pop(task):
             with suppress(OSError):
                 if not os.path.lexists(path):
                     os.rename(path + ENDING, path)
-                elif has_ended and has_succeeded:
+                elif has_succeeded:
                     os.unlink(path + ENDING)
                     sync(os.path.dirname(path))
-        if has_ended:
-            self._journal.note_start(task, "")
-
-    def restore_all(self) -> None:
-        """Conclude for the tasks that have not started after all."""
-        for task in list(self._paths):
-            self.settle(task, has_ended=False, has_succeeded=False)
+        self._journal.note_start(task, "")
 
 
 def _version_at(path: str) -> str:

@@ -135,7 +135,7 @@ class Night:
 
 
 @contextmanager
-def machines_and_disks(rng, worker_mb=300):
+def machines_and_disks(rng, worker_mb=300, is_shared=False):
     """Yield a LAN, and the disks that its laptop has at /mnt/lib and /mnt/out."""
     netlab.require()
     with ExitStack() as stack:
@@ -148,6 +148,8 @@ def machines_and_disks(rng, worker_mb=300):
             stack.enter_context(removable_disk(p, USERS["ann"], 128)) for p in points
         ]
         worker = Setup(HOST, disk_mb=worker_mb, follows_mounts=True)
+        if is_shared:
+            worker = worker._replace(mounts=f"mount --rbind {top} /mnt")
         other = worker._replace(is_ghost=rng.random() < 0.5)
         laptop = CALLER._replace(
             disk_mb=400,
@@ -175,6 +177,14 @@ def make_libraries(disk, scratch):
             expected[form == "second"][path] = scratch.read_bytes()
     disk.give_to_user()
     return expected
+
+
+def add_jobs(laptop):
+    """None is waited for: a shell on the disk would keep it from being released."""
+    how = "--no-wait --no-copy" if laptop.setup.copy_limit else "--no-wait"
+    for form, line in LINES.items():
+        add = f"leoronic_map --resume {how} --name {form} '{line}'"
+        laptop.check(f"cd /mnt/lib/{form}; find music -name '*.raw' | {add}")
 
 
 def await_end(laptop):
@@ -222,6 +232,28 @@ def test_waiting_results_do_not_fill_the_workers():
         assert list(map(len, files_in(out.point).values())) == [3 << 20] * 32
 
 
+@pytest.mark.ci
+def test_workers_that_mount_the_same_disk_wait_for_it_too():
+    with machines_and_disks(random.Random(1), is_shared=True) as (lan, (_, out)):
+        laptop, night = lan.first, Night(lan, [out])
+        folder = laptop.folder("work")
+        files = library(folder, [f"{number}.raw" for number in range(24)], 50_000)
+        laptop.own(folder)
+        out.point.chmod(0o777)
+        lan.drain_callers()
+        line = "sleep 0.5; mkdir -p -m 777 /mnt/out/o; cp -n {} /mnt/out/o/{}; true"
+        laptop.check(f"leoronic_map --no-wait '{line}' -- *.raw", folder)
+        until("it has begun", lambda: any(out.point.glob("o/*.raw")))
+        night.fill(0, 2)
+        until("it goes on", lambda: len(list(out.point.glob("o/*.raw"))) > 10)
+        out.unmount()
+        out.point.chmod(0o777)
+        time.sleep(2)
+        out.mount()
+        assert await_end(laptop) == []
+        assert files_in(out.point / "o") == files
+
+
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("seed", [in_ci(0), *map(long, range(1, 50))])
 def test_a_library_is_complete_in_the_morning(seed, tmp_path):
@@ -229,11 +261,7 @@ def test_a_library_is_complete_in_the_morning(seed, tmp_path):
     with machines_and_disks(rng) as (lan, disks):
         laptop = lan.first
         expected = make_libraries(disks[0], tmp_path / "result")
-        for form, line in LINES.items():
-            # A shell that stayed on the disk would keep it from being released.
-            how = "--no-wait --no-copy" if laptop.setup.copy_limit else "--no-wait"
-            add = f"leoronic_map --resume {how} --name {form} '{line}'"
-            laptop.check(f"cd /mnt/lib/{form}; find music -name '*.raw' | {add}")
+        add_jobs(laptop)
         night = Night(lan, disks)
         night.strike(rng)
 
@@ -244,6 +272,9 @@ def test_a_library_is_complete_in_the_morning(seed, tmp_path):
         print(f"{len(failed)} tasks need a retry")
         laptop.check("leoronic_retry all" if failed else ":")
         laptop.check("leoronic_wait " + " ".join(LINES))
+        count = len(laptop.rows())
+        add_jobs(laptop)
+        assert len(laptop.rows()) == count, "--resume has repeated some values"
         for disk, files in zip(disks, expected):
             found = files_in(disk.point)
             wrong = sorted(p for p in {*found, *files} if found.get(p) != files.get(p))

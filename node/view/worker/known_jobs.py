@@ -7,11 +7,13 @@ import stat
 from typing import Mapping, Sequence
 
 from node.contents.manifest import Entry, Kind
+from node.kernel.mounts import mount_sources, mount_table
 from node.view.directory_index import DirectoryIndex
 from node.view.entries import FileRow
 from node.view.worker.caller_link import CallerLink, NestedLink
 from node.view.worker.withheld_inputs import WithheldInputs
 from records.needs import File
+from records.noted_disks import DIRECT, Disks, NotedDisk
 
 BATCH_FIRST = 16
 MODE_BITS = {
@@ -60,10 +62,25 @@ class KnownJob:
         self.batch_length = BATCH_FIRST  # the most tasks that its next batch here gets
         self.small_files: Sequence[File] | None = None  # once they have been fetched
         self.is_local = False  # This node sees the same files as the submitter.
-        self.has_disks = False  # Its add has noted some.
+        # If its add has noted disks: this node's mounts, for which its view is planned.
+        self.mounts: object = None
+        self.shared_disks: list[
+            NotedDisk
+        ] = []  # Its runs here write straight to these.
         self.entries: dict[str, Entry] = {}  # for dummies, made once
         self.withheld = WithheldInputs()  # for a plain workspace at home
         self.amendment = Amendment({})  # for views; that of the latest run
+
+    def note_mounts(self, disks: Disks) -> None:
+        """Find out which of its caller's disks this node has mounted as well."""
+        self.mounts = mount_table()
+        shared = dict(mount_sources().items() & self.index.scope.mounts.items())
+        self.shared_disks = [d for d in disks if d.use >= DIRECT and d.point in shared]
+
+    @property
+    def has_old_mounts(self) -> bool:
+        """Whether its view could lead beneath a mount point."""
+        return self.mounts is not None and self.mounts is not mount_table()
 
 
 def _row_of(entry: Entry) -> FileRow | None:

@@ -267,7 +267,8 @@ class ViewKeeper:
         copies = sum(each in parts.site.contents.held for each in needs.data.divisible)
         disks = record.disks
         key = file.digest, record.label, submitter.listed_us, since_ns, copies, disks
-        if key in self._jobs and self._jobs[key].is_outdated:
+        known = self._jobs.get(key)
+        if known is not None and (known.is_outdated or known.has_old_mounts):
             del self._jobs[key]
         if key not in self._jobs:
             self._forget_finished()
@@ -279,7 +280,8 @@ class ViewKeeper:
             claim = JobClaim(file, record.label, since_ns, disks=disks)
             job = self._jobs.setdefault(key, self._new_job(record, index, claim))
             job.is_local = submitter.site == abilities.site()
-            job.has_disks = bool(disks)
+            if disks:
+                job.note_mounts(disks)
         job = self._jobs[key] = self._jobs.pop(key)
         for old in list(self._jobs)[:-JOBS_MAX]:
             del self._jobs[old]
@@ -339,7 +341,7 @@ class ViewKeeper:
             raise OSError(f"it cannot mount a view: {obstacle}")
         ids = (scope.uid, scope.gid) if way is Way.FULL else ids
         key = run.caller, ids, self._outdated
-        if job.is_local and job.has_disks and key in self._views:
+        if job.mounts is not None and key in self._views:
             # Where mounts are private, a server has those of its start.
             self._outdated += self._views[key].mounts is not mount_table()
             key = run.caller, ids, self._outdated
