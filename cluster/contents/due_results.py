@@ -42,7 +42,7 @@ SMALL_WEIGHT = 1 / 16  # a delivery of small results counts this much; they shar
 AGAIN_S = 5.0  # until a ghost that was not reached is tried again
 # Between two attempts for a disk that is away or full. One that has transferred a large
 # file in vain is followed by a longer pause.
-PAUSE_LEAST_S, PAUSE_MOST_S, PAUSE_FACTOR = 1.0, 300.0, 4
+PAUSE_LEAST_S, PAUSE_MOST_S, PAUSE_FACTOR = 1.0, 60.0, 4
 _FIGURE = re.compile(r" lacks [^)]*")
 
 
@@ -161,6 +161,13 @@ class DueResults:
         if blocked is None or not (record.label or record.key in blocked.tasks):
             return ""
         return blocked.obstacle
+
+    def try_now(self, record: Record) -> None:
+        """End the pause before the next attempt for a task's job."""
+        blocked = self._blocked_beside(record)
+        if blocked is not None:
+            blocked.try_at = self._owner.now
+            self._owner.turn_by(self._owner.now)
 
     def is_trying(self, record: Record) -> bool:
         """Return whether such a result has been on its way for a while."""

@@ -99,4 +99,5 @@ class DiskWait:
         former, at = self._told.get(record.label, ("", 0.0))
         self._told[record.label] = advice, now
         if advice != former or now > at + PATIENCE_S:
+            self._call.core.deliveries.try_now(record)
             self._call.err(waiting_message(record, obstacle))

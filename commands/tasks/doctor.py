@@ -13,6 +13,7 @@ import time
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Iterator, cast
 
+from cluster.disk_waits import obstacle_of
 from commands.following.lookup import title
 from commands.machines.logins import LoginNode, lacks_views, login_of, takes_join
 from commands.machines.nodes import WAIT_S, KnownNode, known_nodes, runs_from_image
@@ -66,7 +67,10 @@ def health_of_core(core: Core) -> dict[str, object]:
 
     scheduler = core.scheduler
     oldest = islice(scheduler.unfinished, TASKS_EXAMINED)
-    blockers = {record.shown: reasons.impossible(core, record) for record in oldest}
+    blockers = {
+        record.shown: reasons.impossible(core, record) or obstacle_of(core, record)
+        for record in oldest
+    }
     away = islice(core.deliveries.away, TASKS_EXAMINED)
     return {
         "failing_runs": [

@@ -342,6 +342,7 @@ def test_a_retry_writes_nothing_beneath_a_mount_point(caller, disk):
     assert code == 1 and AWAY in err
     assert "stored input files" in caller.sh("leoronic_retry job")[2]
     assert AWAY in caller.sh("leoronic_wait --timeout 2 job")[2]
+    assert AWAY in caller.sh("leoronic_doctor")[1]
     disk.mount()
     caller.check(advised(err) + "; leoronic_wait large")
     assert files_in(disk.point) == files_in(caller.folder)
