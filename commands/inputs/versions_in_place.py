@@ -26,9 +26,8 @@ def has_version(site: WorkSite, request: Json) -> Json:
     with suppress(OSError):
         full = os.path.join(os.path.realpath(directory), path)
         status = os.stat(full)
-        journal = journal_of(site.state)
-        row = journal.at(path) if path.startswith("/") else None
-        if row is not None and journal.is_outside_result(path):
+        row = journal_of(site.state).at(path) if path.startswith("/") else None
+        if row is not None and journal_of(site.state).is_outside_result(path):
             return row.version == version
         if not is_in_place(version):
             return _has_hash(site, full, status, version)

@@ -182,9 +182,13 @@ def make_libraries(disk, scratch):
 def add_jobs(laptop):
     """None is waited for: a shell on the disk would keep it from being released."""
     how = "--no-wait --no-copy" if laptop.setup.copy_limit else "--no-wait"
+    said = ""
     for form, line in LINES.items():
         add = f"leoronic_map --resume {how} --name {form} '{line}'"
-        laptop.check(f"cd /mnt/lib/{form}; find music -name '*.raw' | {add}")
+        said += laptop.check(
+            f"cd /mnt/lib/{form}; find music -name '*.raw' | {add} 2>&1"
+        )
+    return said
 
 
 def await_end(laptop):
@@ -272,12 +276,16 @@ def test_a_library_is_complete_in_the_morning(seed, tmp_path):
         print(f"{len(failed)} tasks need a retry")
         laptop.check("leoronic_retry all" if failed else ":")
         laptop.check("leoronic_wait " + " ".join(LINES))
-        count = len(laptop.rows())
-        add_jobs(laptop)
-        assert len(laptop.rows()) == count, "--resume has repeated some values"
         for disk, files in zip(disks, expected):
             found = files_in(disk.point)
             wrong = sorted(p for p in {*found, *files} if found.get(p) != files.get(p))
             assert not wrong, f"{wrong}\n{runs_of(laptop, wrong[0])}"
+        count = len(laptop.rows())
+        said = add_jobs(laptop)
+        again = laptop.rows()[count:]
+        assert not again, said + runs_of(
+            laptop, next(s for s in SONGS if s in again[0]["command"])
+        )
+        for disk in disks:
             disk.unmount()
             assert disk.beneath() == []
