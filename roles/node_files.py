@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Sequence
 
 from node import remembered
 from node.config.cookie import cookie_places
+from node.contents.disk_presence import DiskHold
 from node.contents.protected import Protected
 from node.delivery.working_directory import WorkingDirectory
 from node.futures import spawn
@@ -103,21 +104,24 @@ class NodeFiles:
     def _open_way(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
         way = self._way_for(runs, recorder)
         record = runs[0].record
+        hold = DiskHold()
         has_targets = any(run.record.needs.targets for run in runs)
         if has_targets and record.needs.file(DIRECTORY_NAME):
             from node.delivery.journal import journal_of
             from node.runs.direct_writes import DirectWrites
 
             journal = journal_of(self._owner.config.home)
-            way = DirectWrites(way, self.views(), journal, runs)
+            way = DirectWrites(way, self.views(), journal, runs, hold)
         piece = record.needs.piece
         if piece is not None:
             from node.runs.piped_input import PipedInput
 
             way = PipedInput(way, self.runs, record, piece, recorder)
-        return self._with_disks(way, runs) if record.disks else way
+        return self._with_disks(way, runs, hold) if record.disks else way
 
-    def _with_disks(self, way: RunWay, runs: Sequence[GrantedRun]) -> RunWay:
+    def _with_disks(
+        self, way: RunWay, runs: Sequence[GrantedRun], hold: DiskHold
+    ) -> RunWay:
         """Add a guard to a way, if its runs may use their caller's disks themselves."""
         key, record = runs[0]
         caller = record.needs.submitter
@@ -129,11 +133,11 @@ class NodeFiles:
         if not (is_local or (is_direct and may_write_outside(record.runs[key]))):
             return way
         from node.delivery.journal import journal_of
-        from node.runs.callers_disks import CallersDisks
+        from node.runs.callers_disks import CallersDisks, GuardedNode
 
         journal = journal_of(self._owner.config.home)
         views = None if is_local else self.views()
-        return CallersDisks(way, self.runs, runs, journal, views)
+        return CallersDisks(way, runs, hold, GuardedNode(self.runs, journal, views))
 
     def _way_for(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
         """Return the object that prepares the files of these runs, by their way."""

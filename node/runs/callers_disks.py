@@ -34,6 +34,7 @@ from node.running.storage_guard import Extremes
 from node.runs.partial_results import PartialResults, StartJournal
 from node.view.worker.view_keeper import ViewKeeper
 from node.workspace.run_files import RunFiles
+from records.compat import NamedTuple
 from records.ended import Lack, Void
 from records.noted_disks import (
     DIRECT,
@@ -53,20 +54,21 @@ REFILLS_MAX = 3
 WAS_FULL = "was full"
 
 
-class CallersDisks:
-    """A run's way, with a guard on its noted disks.
+class GuardedNode(NamedTuple):
+    """The parts of a node that the guard uses."""
 
-    `views` is given on another machine, where only shared mounts are used directly.
-    """
+    files: RunFiles
+    journal: StartJournal
+    views: ViewKeeper | None  # on another machine, where only shared mounts count
+
+
+class CallersDisks:
+    """A run's way, with a guard on its noted disks. It fills and closes `hold`."""
 
     def __init__(
-        self,
-        way: RunWay,
-        files: RunFiles,
-        runs: Sequence[GrantedRun],
-        journal: StartJournal,
-        views: ViewKeeper | None,
+        self, way: RunWay, runs: Sequence[GrantedRun], hold: DiskHold, node: GuardedNode
     ) -> None:
+        files, journal, views = node
         record = runs[0].record
         self._runs = runs
         self._views = views
@@ -75,7 +77,7 @@ class CallersDisks:
         self._needed = [disk for disk in record.disks if disk.use > REACHABLE]
         self._direct = [disk for disk in record.disks if disk.use >= DIRECT]
         self._kept: list[NotedDisk] = []  # Its view has these after an unmount too.
-        self._hold = DiskHold()
+        self._hold = hold
         self._partial = PartialResults(journal, self._hold)
         self._room: dict[NotedDisk, Extremes] = {}  # without the disk of the workspaces
         self._thread = files.loop.thread()

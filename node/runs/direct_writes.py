@@ -12,6 +12,7 @@ import stat
 from typing import Mapping, Sequence
 
 from leoronic.inputs.file_status import has_size_and_time, has_stamp, stamp_of
+from node.contents.disk_presence import DiskHold
 from node.kernel.mounts import mount_sources
 from node.running.interfaces import (
     CollectedRun,
@@ -45,10 +46,12 @@ class DirectWrites:
         views: ViewKeeper,
         journal: OutsideJournal,
         runs: Sequence[GrantedRun],
+        hold: DiskHold,
     ) -> None:
         self._way = way
         self._views = views
         self._runs = runs
+        self._hold = hold  # A run keeps these disks through a lazy unmount.
         self._loop = views.slots.files.loop
         self._journal = journal
         self._before: dict[str, os.stat_result | None] = {}  # of the caller's paths
@@ -72,7 +75,7 @@ class DirectWrites:
 
     def _look(self, paths: set[str], job: KnownJob) -> None:
         for path in paths:
-            status = self._before[path] = _status_at(path)
+            status = self._before[path] = self._status_at(path)
             if job.caller.is_here:
                 if status is None or self._journal.is_outside_result(path):
                     self._unclaimed.add(path)
@@ -92,7 +95,7 @@ class DirectWrites:
     def _write_at(self, target: OutsideTarget) -> DirectWrite:
         path = target.path
         before = self._before.get(path)
-        now = _status_at(path) if path in self._before else None
+        now = self._status_at(path) if path in self._before else None
         if now is None:
             return DirectWrite.NONE
         if not stat.S_ISREG(now.st_mode):
@@ -107,6 +110,12 @@ class DirectWrites:
             self._journal.note_outside_result(path, now, is_delivered=False)
         return DirectWrite.CREATED if before is None else DirectWrite.REWRITTEN
 
+    def _status_at(self, path: str) -> os.stat_result | None:
+        try:
+            return os.lstat(self._hold.path_of(path) or path)
+        except OSError:
+            return None
+
 
 def _on_shared_mounts(paths: set[str], callers: Mapping[str, str]) -> set[str]:
     points = {
@@ -114,10 +123,3 @@ def _on_shared_mounts(paths: set[str], callers: Mapping[str, str]) -> set[str]:
     }
     own = mount_sources() if points else {}
     return {path for path, point in points.items() if own.get(point) == callers[point]}
-
-
-def _status_at(path: str) -> os.stat_result | None:
-    try:
-        return os.lstat(path)
-    except OSError:
-        return None

@@ -155,13 +155,17 @@ def test_a_delivery_that_loses_its_disk_leaves_no_temporary_file(caller, disk, f
 @in_ways(Way.LOCAL)
 def test_a_run_at_home_keeps_its_disk_through_a_lazy_unmount(caller, disk):
     gate = Gate(caller)
-    caller.check(f"{LATER} '{gate.line}; mkdir ../usb/o; echo >>../usb/o/{{}}' -- a")
+    (caller.folder / "s.sh").write_text(gate.line.replace("/", '/""'))  # no input
+    line = f"{LATER} --resume 'bash s.sh; mkdir ../usb/o; echo >>../usb/o/{{}}' -- a"
+    caller.check(line)
     gate.await_start()
     disk.unmount()
     gate.open()
     caller.check(WAIT)
     disk.mount()
     assert (files_in(disk.point), gate.starts) == ({"o/a": b"\n"}, 1)
+    (disk.point / "o" / "a").unlink()  # It is known as the task's result.
+    assert "no longer here" in caller.sh(line)[2]
 
 
 @in_ways(Way.LOCAL, Way.FULL)
