@@ -166,7 +166,7 @@ class _Report:
         groups = outcome.groups[UNDELIVERED].values()
         verbs = {reasons.delivering_verb(each.examples[0]) for each in groups}
         if "get" in verbs:
-            steps.append(f"leoronic_get {name} {quote(outcome.first.home.directory)}")
+            yield f"For refused results, type in its directory: leoronic_get {name}"
         if counts[FAILED] or "retry" in verbs or outcome.halted:
             steps.append(f"leoronic_retry {name}")
         files = [each for each in self._files if not each.file.is_filtered]

@@ -198,7 +198,7 @@ def test_an_undelivered_result_is_a_failure_that_every_command_shows(comrade):
         comrade.settle()
         assert why in client.answer.out.decode(), words
     assert counts(comrade) == [0, 0, 0, 1]
-    assert why in health_of_core(comrade.core)["undelivered"][task]
+    assert why in health_of_core(comrade.core)["undelivered"][task][0]
     for words in ([], [task], ["resize"]):
         answer = comrade.ask("clean", *words)
         assert answer.code == 1 and "were not delivered" in answer.err[0]
