@@ -30,6 +30,7 @@ BOUNDED = {
     "Speeds._jobs",
     "Transfers.recent",
     "Worker.outcomes",
+    "_MountTable._points",
 }
 
 
@@ -47,8 +48,9 @@ def sizes_at(caller):
 def test_no_table_grows_with_a_series_of_calls(caller):
     """A task that runs throughout keeps the view and the caches from being dropped."""
     caller.check(f"touch g{{1..{FILES}}}; leoronic_add --name long sleep 600")
+    # A run comes last: after a map, a view keeps as many plans as tasks overlapped.
     calls = f"""for i in {{1..{CALLS // 2}}}; do
-        leoronic_run "echo $$ $i >g$i"; leoronic_map "echo $$ $i >g{{}}" -- 20 21
+        leoronic_map "echo $$ $i >g{{}}" -- 20 21; leoronic_run "echo $$ $i >g$i"
     done; leoronic_clean"""
     caller.check(calls)
     before = sizes_at(caller)

@@ -50,7 +50,9 @@ HARMLESS = {
     "temporary": "t=$(mktemp -d); seq 9 | sort -r >$t/a; mv $t/a OUT; rm -r $t",
     "rename": """t=$(mktemp); echo a >$t; perl -e 'rename shift, "OUT"' $t""",
     "pipes": "diff <(seq 3) <(seq 4) | tee /dev/stderr >OUT 2>/dev/null",
-    "children": "timeout 2 nice sleep 99; echo $? >OUT",
+    # Without --foreground, it sends further signals while SIGCHLD arrives. That
+    # interrupts a held call at random, and the copy starts again after a longer pause.
+    "children": "timeout --foreground 2 nice sleep 99; echo $? >OUT",
     "futile": 'touch /usr/x; mkdir -p "$PWD/d"; id -un >OUT; flock OUT true',
     "outside": "cat ../input >OUT",
     "cache": 'echo a >"$H/.cache/x"; cp "$H/.cache/x" OUT',
@@ -91,6 +93,7 @@ def add_all(caller, scripts, env=None):
 def await_why(caller, task, words):
     def told():
         text = caller.check(f"leoronic_why {task}")
+        print(text)
         return (words in text or "no more" in text or " is done" in text) and text
 
     text = until(words, told)
