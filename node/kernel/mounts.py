@@ -5,8 +5,10 @@ from __future__ import annotations
 import os
 import select
 import threading
+from collections import deque
 from contextlib import suppress
-from typing import Mapping
+from itertools import islice
+from typing import Iterable, Mapping
 
 from leoronic.inputs.remote_mounts import unescaped
 from node.kernel.resources import read_kernel_file
@@ -15,6 +17,7 @@ from records.compat import NamedTuple
 O_PATH = 0o10000000  # Some builds of Python lack the name.
 BY_UUID = "/dev/disk/by-uuid"
 DEVICES = "/sys/dev/block"
+CHANGES_MAX = 1000  # that are remembered; an earlier one may have been anywhere
 
 
 class Mount(NamedTuple):
@@ -49,6 +52,8 @@ class _MountTable:
         self._changes = select.poll()
         self._is_open = False
         self._mounts: dict[int, Mount] = {}
+        self._version = 0  # how many mounts have come or gone
+        self._points: deque[str] = deque(maxlen=CHANGES_MAX)  # of the latest of those
 
     def read(self) -> Mapping[int, Mount]:
         """Return the top mount at each point, by number. This asks no disk.
@@ -61,16 +66,45 @@ class _MountTable:
                     table = os.open("/proc/self/mountinfo", os.O_RDONLY)
                     self._changes.register(table, select.POLLPRI)
                     self._is_open = True
-                self._mounts = {}
-            if self._changes.poll(0) or not self._mounts:
-                mounts = _read_mounts()
-                covered = {(each.parent, each.point) for each in mounts}
-                tops = (m for m in mounts if (m.number, m.point) not in covered)
-                self._mounts = {each.number: each for each in tops}
+            if self._changes.poll(0) or not (self._is_open and self._mounts):
+                self._update(_read_mounts())
             return self._mounts
 
+    def _update(self, mounts: list[Mount]) -> None:
+        covered = {(each.parent, each.point) for each in mounts}
+        tops = [each for each in mounts if (each.number, each.point) not in covered]
+        changed = set(tops).symmetric_difference(self._mounts.values())
+        self._mounts = {each.number: each for each in tops}
+        self._points.extendleft(each.point for each in changed)
+        self._version += len(changed)
 
-mount_table = _MountTable().read
+    def version(self) -> int:
+        """Return a number that stands for the present mounts."""
+        self.read()
+        return self._version
+
+    def have_changed(self, version: int, folders: Iterable[str]) -> bool:
+        """Return whether a mount at, above or below some folders has come or gone.
+
+        A desktop mounts much else all day, such as containers and packages.
+        """
+        self.read()
+        with self._lock:
+            count = self._version - version
+            points = set(islice(self._points, count)) if count <= CHANGES_MAX else {"/"}
+        return any(_are_nested(each, point) for each in folders for point in points)
+
+
+def _are_nested(first: str, second: str) -> bool:
+    first = os.path.join(first, "")
+    second = os.path.join(second, "")
+    return first.startswith(second) or second.startswith(first)
+
+
+_table = _MountTable()
+mount_table = _table.read
+mounts_version = _table.version
+have_mounts_changed = _table.have_changed
 
 
 def mount_of(fd: int) -> Mount | None:

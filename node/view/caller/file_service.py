@@ -17,7 +17,7 @@ from collections import OrderedDict
 from typing import TYPE_CHECKING, Awaitable, Callable, Mapping, Sequence
 
 from node.contents.seen_bytes import SeenBytes
-from node.kernel.mounts import mount_table
+from node.kernel.mounts import have_mounts_changed
 from node.links.streams import Stream
 from node.loop import Loop
 from node.view import entries
@@ -41,6 +41,7 @@ REQUEST_BYTES_MAX = 16 << 20
 CHUNKS_MAX = 64  # in one request
 SEVERAL_MAX = 64  # requests that travel as one
 SOURCES_MAX = 8  # indexes that are kept parsed
+LINKED_MAX = 1000  # further indexes whose credentials' links are remembered
 HOLDERS_MAX = 20_000  # chunks whose recipients are remembered: 2.5 GB of files
 TURNS_MAX = 16  # of the recipients that are next to pass a chunk on
 IDLE_S = 30.0  # after the last request, all of that is forgotten
@@ -236,6 +237,9 @@ class FileService:
         self._packs: PackService | None = None
         self._cache = ChunkCache(site.own[0])
         self._sources: dict[tuple[str, bool], FileSource] = {}  # as for `source`
+        # By index: where credentials' links lead. A listing reveals that, and workers
+        # keep their listings for longer than this keeps a source.
+        self._credentials: dict[str, set[str]] = {}
         self._holders: OrderedDict[str, Sequence[str]] = (
             OrderedDict()
         )  # by a chunk's name
@@ -261,8 +265,9 @@ class FileService:
         if not self._serves_views and request["ask"] != "take":
             raise ValueError("this node serves no views")
         size, digest = sequence(request["index"])
+        points = [disk.point for disk in parse_disks(request.get("disks", ()))]
         source = await self.source(
-            DIGEST(digest), entries.whole(size), flag(request["outer"])
+            DIGEST(digest), entries.whole(size), flag(request["outer"]), points
         )
         if request["ask"] in ("packs", "sources", "used"):
             return await self.packs().answer(source, request, node)
@@ -283,15 +288,22 @@ class FileService:
         if self._packs is not None:
             self._packs.on_run_over()
 
-    async def source(self, digest: str, size: int, is_outer: bool) -> FileSource:
-        """Return the answers for an index. Raises OSError or ValueError."""
+    async def source(
+        self, digest: str, size: int, is_outer: bool, points: Sequence[str] = ()
+    ) -> FileSource:
+        """Return the answers for an index. Raises OSError or ValueError.
+
+        `points` are the mount points of its job's disks.
+        """
         self._loop.timers[self.forget] = self._loop.clock() + IDLE_S
         source = self._sources.get((digest, is_outer))
-        if source is None or source.mounts is not mount_table():
-            for key in [k for k in self._sources if not self._queries.may_need(k[0])]:
-                del self._sources[key]
+        if source is None or have_mounts_changed(
+            source.mounts_version, [source.scope.directory, *points]
+        ):
+            self._forget_finished()
             await self._find(digest, size)
             source = await self._loop.in_thread(self._load, digest, is_outer)
+            source.share_credentials(self._credentials.setdefault(digest, set()))
             if len(self._sources) >= SOURCES_MAX:
                 del self._sources[next(iter(self._sources))]
             self._sources[digest, is_outer] = source
@@ -305,9 +317,19 @@ class FileService:
             raise ValueError("that job was not added here")
         return FileSource(index, self._site)
 
+    def _forget_finished(self) -> None:
+        may_need = self._queries.may_need
+        self._sources = {k: v for k, v in self._sources.items() if may_need(k[0])}
+        loaded = {digest for digest, _ in self._sources}
+        others = [digest for digest in self._credentials if digest not in loaded]
+        kept = [d for d in others if self._credentials[d] and may_need(d)]
+        for digest in set(others).difference(kept[-LINKED_MAX:]):
+            del self._credentials[digest]
+
     def forget(self) -> None:
         """Free what only running jobs need."""
         self._sources.clear()
+        self._forget_finished()
         if self._packs is not None:
             self._packs.forget()
         self._holders = OrderedDict()  # A thread may still use the old one.

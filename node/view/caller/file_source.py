@@ -33,7 +33,7 @@ from node.contents.disk_presence import DiskAway
 from node.contents.seen_bytes import SeenBytes
 from node.disk import open_unblocked
 from node.errors import FileChanged, InputError
-from node.kernel.mounts import mount_table
+from node.kernel.mounts import mounts_version
 from node.view import entries, places
 from node.view.caller import indexing
 from node.view.caller.added_inodes import AddedInodes
@@ -100,7 +100,7 @@ class FileSource:
         self._index = index
         self._scope = index.scope
         self._site = site
-        self.mounts = mount_table()  # What it remembers holds only with these.
+        self.mounts_version = mounts_version()  # for which it has read rules and links
         self._exposure = Exposure(index.scope, site.own, _relayed(index, site))
         self._note_links(index.scope.directory, index.rows())
         self._above_withheld: set[str] = set()  # These stay listed, even if ignored.
@@ -127,6 +127,10 @@ class FileSource:
     def scope(self) -> Scope:
         """That of the index."""
         return self._scope
+
+    def share_credentials(self, targets: set[str]) -> None:
+        """Keep the targets of credentials' links in a set that outlasts this source."""
+        self._exposure.credentials.share_targets(targets)
 
     def report(self, away: DiskAway) -> None:
         """Let further tasks wait for a disk."""

@@ -7,7 +7,7 @@ import stat
 from typing import Mapping, Sequence
 
 from node.contents.manifest import Entry, Kind
-from node.kernel.mounts import mount_sources, mount_table
+from node.kernel.mounts import have_mounts_changed, mount_sources, mounts_version
 from node.view.directory_index import DirectoryIndex
 from node.view.entries import FileRow
 from node.view.worker.caller_link import CallerLink, NestedLink
@@ -62,25 +62,24 @@ class KnownJob:
         self.batch_length = BATCH_FIRST  # the most tasks that its next batch here gets
         self.small_files: Sequence[File] | None = None  # once they have been fetched
         self.is_local = False  # This node sees the same files as the submitter.
-        # If its add has noted disks: this node's mounts, for which its view is planned.
-        self.mounts: object = None
-        self.shared_disks: list[
-            NotedDisk
-        ] = []  # Its runs here write straight to these.
+        self.mount_points: list[str] = []  # of the disks that its add has noted
+        self._mounts_version = 0  # for which its view is planned
+        self.shared_disks: list[NotedDisk] = []  # Its runs write straight to these.
         self.entries: dict[str, Entry] = {}  # for dummies, made once
         self.withheld = WithheldInputs()  # for a plain workspace at home
         self.amendment = Amendment({})  # for views; that of the latest run
 
     def note_mounts(self, disks: Disks) -> None:
         """Find out which of its caller's disks this node has mounted as well."""
-        self.mounts = mount_table()
+        self.mount_points = [disk.point for disk in disks]
+        self._mounts_version = mounts_version()
         shared = dict(mount_sources().items() & self.index.scope.mounts.items())
         self.shared_disks = [d for d in disks if d.use >= DIRECT and d.point in shared]
 
     @property
     def has_old_mounts(self) -> bool:
         """Whether its view could lead beneath a mount point."""
-        return self.mounts is not None and self.mounts is not mount_table()
+        return have_mounts_changed(self._mounts_version, self.mount_points)
 
 
 def _row_of(entry: Entry) -> FileRow | None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Callable
 from node.contents.manifest import Entry
 from node.futures import LoopFuture, spawn
 from node.kernel import processes
-from node.kernel.mounts import mount_table
+from node.kernel.mounts import have_mounts_changed, mounts_version
 from node.running.interfaces import LackRecorder
 from node.view import abilities
 from node.view.caller.file_service import HOME, FileService
@@ -119,7 +119,7 @@ class CallersView:
         self._spare: list[SentBegin] = []
         self._denials = 0
         self._on_end = on_end
-        self.mounts = mount_table()
+        self.mounts_version = mounts_version()
         self.process = parts.servers.start(ids, self._on_message)
         self._loop = parts.loop
         self._unmounts = UnmountWatch(parts.loop, self.process.pid, self._on_disk_kept)
@@ -341,9 +341,10 @@ class ViewKeeper:
             raise OSError(f"it cannot mount a view: {obstacle}")
         ids = (scope.uid, scope.gid) if way is Way.FULL else ids
         key = run.caller, ids, self._outdated
-        if job.mounts is not None and key in self._views:
+        if key in self._views:
             # Where mounts are private, a server has those of its start.
-            self._outdated += self._views[key].mounts is not mount_table()
+            version = self._views[key].mounts_version
+            self._outdated += have_mounts_changed(version, job.mount_points)
             key = run.caller, ids, self._outdated
         if key not in self._views:
             on_end = partial(self._views.pop, key)

@@ -98,6 +98,11 @@ class Credentials:
             return True
         return bool(self._targets) and is_at_or_below(real, self._targets)
 
+    def share_targets(self, targets: set[str]) -> None:
+        """Note where links lead in a set that others may have filled."""
+        targets.update(self._targets)
+        self._targets = targets
+
     def note_links(self, links: Iterable[str]) -> None:
         """Learn where those of some links lead that have a credential's name."""
         for link in filter(has_known_name, links):
