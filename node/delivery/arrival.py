@@ -17,11 +17,11 @@ from node.contents.delivery_notes import abridged
 from node.contents.disk_presence import DiskHold
 from node.contents.filesystem import set_mode
 from node.contents.manifest import LARGE_BYTES, Entry, Manifest, Reach
+from node.contents.spelling import Spellings, free_names
 from node.delivery.conflicts import Action, Origin
 from node.delivery.destination import DeliverySite, has_log, version_at
 from node.delivery.journal import Delivered, Provenance
 from node.delivery.single_copies import DeliveredFile, keep_for_tasks
-from node.delivery.spelling import Spellings, free_names
 from node.delivery.staging import StagedEntry
 from node.delivery.writers import Writer
 

@@ -19,9 +19,9 @@ from node.contents.manifest import (
     parents,
 )
 from node.contents.permissions import set_directory_mode
+from node.contents.spelling import BACKUP, OTHER, numbered
 from node.delivery.arrival import Arrival
 from node.delivery.conflicts import Action
-from node.delivery.spelling import BACKUP, OTHER, numbered
 
 
 class Directories:

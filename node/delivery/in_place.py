@@ -29,10 +29,10 @@ from node.contents import permissions, sqlite_files
 from node.contents.content_store import pieces_of
 from node.contents.filesystem import set_mode, set_time, write_all
 from node.contents.manifest import InodeFate, Kind
+from node.contents.spelling import BACKUP, numbered
 from node.delivery.arrival import Arrival
 from node.delivery.conflicts import Action
 from node.delivery.destination import has_log, rename_to_free_name, version_at
-from node.delivery.spelling import BACKUP, numbered
 from node.delivery.staging import StagedEntry
 from node.delivery.writers import WriteMode, Writer
 from node.disk import PIECE_BYTES, discard, sync

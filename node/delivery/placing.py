@@ -44,6 +44,7 @@ from node.contents.manifest import (
     local_times,
 )
 from node.contents.protected import BOOKKEEPING
+from node.contents.spelling import BACKUP, OTHER, numbered
 from node.delivery.arrival import Arrival
 from node.delivery.conflicts import Action, Occupant, Origin, decide
 from node.delivery.copied_inputs import is_copied_input
@@ -65,7 +66,6 @@ from node.delivery.in_place import (
 from node.delivery.journal import Provenance
 from node.delivery.removals import Removals
 from node.delivery.repository_change import RepositoryChange, by_repository, set_apart
-from node.delivery.spelling import BACKUP, OTHER, numbered
 from node.delivery.staging import ContentUnavailable, StagedEntry, Staging
 from node.delivery.syncing import sync_all
 from node.delivery.writers import Writer

@@ -21,8 +21,8 @@ from leoronic.inputs.tree import real_path
 from node.contents import confinement, sqlite_files
 from node.contents.filesystem import status_of
 from node.contents.manifest import Entry, Kind, Reach, parents
+from node.contents.spelling import respell
 from node.delivery.arrival import Arrival
-from node.delivery.spelling import respell
 
 
 class Removals:

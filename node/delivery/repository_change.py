@@ -30,12 +30,12 @@ from node.contents.manifest import (
     Reach,
     parents,
 )
+from node.contents.spelling import OTHER, numbered, respell
 from node.contents.unsent_versions import has_unsent_version
 from node.delivery.arrival import Arrival
 from node.delivery.conflicts import Action
 from node.delivery.destination import has_entry, version_at
 from node.delivery.directories import Directories
-from node.delivery.spelling import OTHER, numbered, respell
 from node.delivery.staging import StagedEntry
 from node.delivery.syncing import sync_all
 

@@ -36,8 +36,8 @@ from node.contents.filesystem import (
 )
 from node.contents.manifest import check_path
 from node.contents.protected import Protected
+from node.contents.spelling import BACKUP, free_names
 from node.delivery.destination import link_to_free_name
-from node.delivery.spelling import BACKUP, free_names
 from node.delivery.staging import create_temporary
 from node.delivery.tar_writer import BLOCK_BYTES
 from node.delivery.writers import Writers

@@ -97,7 +97,7 @@ class CallersDisks:
         except DiskAway as away:
             self._files.contents.originals.disks.report(away)
             raise
-        if self._room:
+        if self._room or self._partial.notes:
             spawn(self._keep_sampling())
         if task.view is None:
             return task
@@ -138,6 +138,8 @@ class CallersDisks:
         while not self._is_over:
             await self._thread.submit(self._sample)
             await self._files.loop.sleep(SAMPLE_S)
+            if self._partial.notes and not self._is_over:
+                await self._thread.submit(self._partial.watch)
 
     def _sample(self) -> None:
         for disk, room in self._room.items():
@@ -162,6 +164,8 @@ class CallersDisks:
         if not self._needed:
             return await self._way.collect(runs)
         try:
+            if self._partial.has_backups and runs[-1].is_wanted:
+                runs = await self._thread.submit(self._with_backups, runs)
             collected = await self._way.collect(runs)
             answered = Event(loop.timers)
             judging = self._thread.submit(self._judge, runs, collected)
@@ -173,6 +177,10 @@ class CallersDisks:
         finally:
             if runs[-1].is_last:
                 self._close()
+
+    def _with_backups(self, runs: Sequence[FinishedRun]) -> list[FinishedRun]:
+        review = self._partial.review_backups
+        return [r._replace(notes=[*r.notes, *review(r.record.key)]) for r in runs]
 
     def _judge(
         self, runs: Sequence[FinishedRun], collected: Sequence[CollectedRun]
@@ -186,6 +194,7 @@ class CallersDisks:
             away = away or self._shortage(run)
             judged.append(CollectedRun(void=self._void(run, away)) if away else each)
             if away and not run.record.runs[run.key].is_sealed:
+                self._partial.watch()
                 self._partial.set_aside(run.record)  # It may go to another machine.
             elif run.is_wanted and not each.void:
                 self._partial.settle(run.record.key, run.has_succeeded)

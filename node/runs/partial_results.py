@@ -5,6 +5,10 @@ line such as `cp -n` or `flac` would take the partial file for a finished one. S
 is renamed first. It is removed once a run has succeeded and made the file again, and it
 gets its name back if the run has made none.
 
+Only a file that was seen in that state during the run is known to be partial. The user
+may have made any other meanwhile, so that becomes a backup, which is removed only if it
+is the beginning of the new result.
+
 This concerns only a task's own targets on noted disks that were absent when it first
 started. If any other has changed, such a file may be the only copy of something, and
 all of them stay.
@@ -17,14 +21,18 @@ import os
 import stat
 from contextlib import suppress
 
+from node.contents.delivery_notes import BACKED_UP, abridged
 from node.contents.disk_presence import DiskHold
 from node.contents.filesystem import status_of
+from node.contents.spelling import BACKUP, free_names
 from node.disk import sync
-from records.compat import Protocol
+from records.compat import NamedTuple, Protocol
 from records.record import Record
 from records.targets import Sharing
 
 ENDING = ".leoronic-partial"
+UNSEEN_NS = 2 * 10**9  # A run may write for this long after the last look at its file.
+BLOCK_BYTES = 512  # A disk that is pulled out may leave zeros in any of these.
 
 
 class StartJournal(Protocol):
@@ -34,40 +42,95 @@ class StartJournal(Protocol):
     def note_start(self, task: str, text: str) -> None: ...
 
 
+class StartNote(NamedTuple):
+    """What the journal has about a task's own targets, each by its path."""
+
+    first: dict[str, str]  # the version at the task's first start
+    written_ns: dict[str, int]  # the last modification time seen during a run
+    backups: dict[str, list[str]]  # their names
+
+
 class PartialResults:
     """Renames the partial results of a batch's tasks, and settles them afterwards."""
 
     def __init__(self, journal: StartJournal, hold: DiskHold) -> None:
         self._hold = hold
         self._journal = journal
-        self._paths: dict[str, list[str]] = {}  # by task: those that may be set aside
+        self.notes: dict[str, StartNote] = {}  # by task, until it is settled
+        self.has_backups = False
+        self._repeated: set[str] = set()  # Files of these tasks may be set aside.
+
+    def _held(self, path: str) -> str:
+        return self._hold.path_of(path) or path
+
+    def _new_targets(self, note: StartNote) -> list[str]:
+        absent = (path for path, version in note.first.items() if not version)
+        return list(filter(self._hold.path_of, absent))
+
+    def _store(self, task: str) -> None:
+        self._journal.note_start(task, json.dumps(self.notes[task]))
 
     def set_aside(self, record: Record) -> None:
         """Prepare for the next run of a task."""
         own = [t.path for t in record.needs.targets if t.sharing is Sharing.OWN]
-        paths = [self._hold.path_of(path) or path for path in own]
-        if ">>" in record.command or paths == own:
+        if ">>" in record.command or not any(map(self._hold.path_of, own)):
             return
-        now = list(map(_version_at, paths))
+        now = {path: _version_at(self._held(path)) for path in own}
         noted = self._journal.start_of(record.key)
-        first = json.loads(noted) if noted else now
-        if not noted:
-            self._journal.note_start(record.key, json.dumps(now))
-        new = [
-            p for p, plain, then in zip(paths, own, first) if p != plain and not then
-        ]
-        self._paths[record.key] = paths if noted or len(record.runs) > 1 else []
-        if noted and all(then in ("", each) for then, each in zip(first, now)):
-            for path in new:
+        note = StartNote(*json.loads(noted)) if noted else StartNote(now, {}, {})
+        self.notes[record.key] = note
+        if noted or len(record.runs) > 1:
+            self._repeated.add(record.key)
+        if noted and all(note.first[path] in ("", now[path]) for path in own):
+            for path in self._new_targets(note):
                 with suppress(OSError):
-                    if stat.S_ISREG(os.lstat(path).st_mode):
-                        os.rename(path, path + ENDING)
+                    self._rename(path, note)
+        self._store(record.key)
+        self.has_backups |= bool(note.backups)
+
+    def _rename(self, path: str, note: StartNote) -> None:
+        held = self._held(path)
+        status = os.lstat(held)
+        if not stat.S_ISREG(status.st_mode):
+            return
+        seen_ns = note.written_ns.get(path)
+        is_seen = seen_ns is not None and abs(status.st_mtime_ns - seen_ns) <= UNSEEN_NS
+        if is_seen or not status.st_size:
+            os.rename(held, held + ENDING)
+        else:
+            backup = next(free_names(held, BACKUP))
+            os.rename(held, backup)
+            note.backups.setdefault(path, []).append(os.path.basename(backup))
+
+    def watch(self) -> None:
+        """During the runs: note what they have written so far."""
+        for task, note in self.notes.items():
+            before = dict(note.written_ns)
+            for path in self._new_targets(note):
+                with suppress(OSError):
+                    note.written_ns[path] = os.lstat(self._held(path)).st_mtime_ns
+            if note.written_ns != before:
+                with suppress(OSError):
+                    self._store(task)
+
+    def review_backups(self, task: str) -> list[str]:
+        """After a run: keep only the backups that are needed, and tell of those."""
+        kept = []
+        backups = self.notes[task].backups if task in self.notes else {}
+        for path, names in backups.items():
+            for name in reversed(names):
+                backup = os.path.join(os.path.dirname(path), name)
+                with suppress(OSError):
+                    if not _remove_if_contained(self._held(backup), self._held(path)):
+                        kept.append(BACKED_UP.format(path=abridged(path), other=name))
+        return kept
 
     def settle(self, task: str, has_succeeded: bool) -> None:
         """Conclude after a run that counts."""
-        if task not in self._paths:
+        note = self.notes.pop(task, None)
+        if note is None:
             return
-        for path in self._paths.pop(task):
+        for path in map(self._held, note.first if task in self._repeated else ()):
             with suppress(OSError):
                 if not os.path.lexists(path):
                     os.rename(path + ENDING, path)
@@ -75,6 +138,20 @@ class PartialResults:
                     os.unlink(path + ENDING)
                     sync(os.path.dirname(path))
         self._journal.note_start(task, "")
+
+
+def _remove_if_contained(backup: str, path: str) -> bool:
+    """Remove a backup if a file begins with its contents; return whether it is gone."""
+    if not os.path.lexists(backup):
+        return True
+    if not os.path.isfile(path):
+        return False
+    with open(backup, "rb") as old, open(path, "rb") as new:
+        for block in iter(lambda: old.read(BLOCK_BYTES), b""):
+            if not new.read(BLOCK_BYTES).startswith(block.rstrip(b"\0")):
+                return False
+    os.unlink(backup)
+    return True
 
 
 def _version_at(path: str) -> str:
