@@ -55,6 +55,7 @@ async def _serve(role: Role, stream: Stream, job: str) -> None:
         outside_versions.changed_outside,
         outside_versions.note_final_versions,
         job_disks.examine_disks,
+        job_disks.is_former_source,
         replaced.replaced_programs,
         survey.installed_programs,
         versions_in_place.absent_paths,

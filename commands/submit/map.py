@@ -58,7 +58,7 @@ async def map_(call: Call) -> int:
     prefix = building.name_prefix(sweep.command, home)
     earlier = await _earlier_tasks(call, options, prefix, home)
     if "--dry-run" not in options:
-        await prepare_to_continue(call, earlier.tasks)
+        await prepare_to_continue(call, earlier.tasks, sweep.command, sweep.rows)
     sweep, built, continuation = await _build(call, options, sweep, earlier)
     continuation, label = await _choose_job(call, options, sweep, continuation, prefix)
     del earlier, sweep

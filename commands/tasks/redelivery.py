@@ -5,13 +5,14 @@ A delivery is repeated by clearing its error. Its home then treats it like a new
 
 from __future__ import annotations
 
-from typing import Iterable
+from typing import Iterable, Sequence
 
 from cluster.disk_waits import PATIENCE_S
 from commands.following import lookup
 from commands.following.awaited_disks import LOOK_S, waiting_message
 from commands.following.task_list import TaskList
-from commands.inputs.job_disks import examine_disks
+from commands.inputs.job_disks import examine_disks, is_former_source
+from commands.inputs.recipe import values_of
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import Refused
@@ -58,17 +59,21 @@ class DiskStates:
         """Return a task's disks, each replaced by whatever is mounted in its place."""
         return tuple(state.mounted or disk for disk, state in await self.of(record))
 
-    async def absence(self, record: Record) -> str:
-        """Say which disk a task cannot do without, if nothing has taken its place.
+    async def absent(self, record: Record) -> dict[NotedDisk, str]:
+        """Describe the disks that a task needs, and whose place nothing has taken.
 
         Files at a former mount point show that the user has moved them there.
         """
-        for disk, state in await self.of(record):
-            if state.fault and disk.use > REACHABLE:
-                is_replaced = state.mounted not in (None, disk)
-                if not (is_replaced or (state.fault == UNMOUNTED and state.has_files)):
-                    return disk.shown(state.fault)
-        return ""
+        return {
+            disk: disk.shown(state.fault)
+            for disk, state in await self.of(record)
+            if state.fault and disk.use > REACHABLE and state.mounted in (None, disk)
+            if not (state.fault == UNMOUNTED and state.has_files)
+        }
+
+    async def absence(self, record: Record) -> str:
+        """Describe the first of those, if there is one."""
+        return next(iter((await self.absent(record)).values()), "")
 
 
 async def deliver_again(call: Call, keys: Iterable[str]) -> list[Record]:
@@ -93,7 +98,9 @@ async def deliver_again(call: Call, keys: Iterable[str]) -> list[Record]:
     return await lookup.load(call, tried)
 
 
-async def prepare_to_continue(call: Call, earlier: TaskList) -> None:
+async def prepare_to_continue(
+    call: Call, earlier: TaskList, command: str, rows: Sequence[Sequence[str]]
+) -> None:
     """Wait for the disks of a map's earlier tasks, and bring their results home.
 
     Without them, inputs would seem to have changed and results to be missing, and new
@@ -101,8 +108,14 @@ async def prepare_to_continue(call: Call, earlier: TaskList) -> None:
     """
     until = call.core.now + PATIENCE_S
     has_told = False
+    is_needed: dict[NotedDisk, bool] = {}
     while earlier:
-        absence = await DiskStates(call).absence(earlier[0])
+        absent = await DiskStates(call).absent(earlier[0])
+        for disk in absent.keys() - is_needed.keys():
+            is_needed[disk] = await _is_still_needed(call, disk, earlier, command, rows)
+            if not is_needed[disk]:
+                call.err(f"{absent[disk]}, but only earlier values were on it")
+        absence = next((absent[disk] for disk in absent if is_needed[disk]), "")
         if not absence:
             break
         name = earlier[0].label.name
@@ -114,3 +127,20 @@ async def prepare_to_continue(call: Call, earlier: TaskList) -> None:
             call.err(waiting_message(earlier[0], absence))
         await call.sleep(LOOK_S)
     await deliver_again(call, earlier.keys)
+
+
+async def _is_still_needed(
+    call: Call,
+    disk: NotedDisk,
+    earlier: TaskList,
+    command: str,
+    rows: Sequence[Sequence[str]],
+) -> bool:
+    tasks = []
+    for record in earlier:
+        targets = [each.path for each in record.needs.targets if disk.has(each.path)]
+        tasks.append((values_of(record), targets))
+        await call.checkpoint()
+    values = [value for row in rows for value in row]
+    request = [disk, call.cwd, command, values, tasks]
+    return not await remote_work.run_on(call, call.ghost, is_former_source, request)
