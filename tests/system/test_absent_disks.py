@@ -13,9 +13,10 @@ from records.ways import Way
 from tests.support.clusters.every_way import in_ways
 from tests.support.clusters.large_data import SMALL_LIMIT, Gate, library
 from tests.support.faults.disk_kinds import disk_of_kind
+from tests.support.faults.hanging_mounts import as_root_on
 from tests.support.faults.lan_faults import at_a_prompt
 from tests.support.faults.removable_disks import files_in, filled, removable_disk
-from tests.support.helpers import until
+from tests.support.helpers import children_of, until
 from tests.support.machines.netlab import run
 from tests.support.tiers import extra
 
@@ -208,6 +209,61 @@ def test_a_partial_result_does_not_pass_for_a_finished_one(caller, disk, fault):
 
 
 @in_ways(Way.LOCAL)
+def test_a_file_that_was_made_after_an_interruption_stays(caller, disk):
+    """Each run begins otherwise, as Ogg files do. The file `c` is left as it was."""
+    gate = Gate(caller)
+    (caller.folder / "s.sh").write_text(f"echo begun $$; sleep 1; {gate.line}")
+    caller.check(f"{LATER} 'test -e ../usb/{{}} || bash s.sh >../usb/{{}}' -- a b c")
+    gate.await_start(3)
+    caller.node.stop()
+    for name, data in ("a", b"my own"), ("b", b"beg\0\0"):
+        (disk.point / name).write_bytes(data)
+        os.utime(str(disk.point / name), (time.time() + 60,) * 2)
+    caller.start_worker()
+    gate.open()
+    code, _, err = caller.sh(WAIT)
+    assert code == 0 and "the previous version is in a.~1~" in err, err
+    beginnings = {name: data[:6] for name, data in files_in(disk.point).items()}
+    assert beginnings == {"a.~1~": b"my own", **dict.fromkeys("abc", b"begun ")}
+
+
+@in_ways(Way.LOCAL)
+def test_resuming_waits_only_for_a_disk_that_the_line_still_leads_to(caller, disk):
+    library(disk.point / "in", "a", 10)
+    files = library(caller.folder, "b", 10)
+    (caller.top / "out").symlink_to("usb")
+    resume = f'bash "{caller.node.program}/leoronic" map --resume'
+    beside, onto = f"{resume} 'cp {{}} {{/}}.2' --", f"{resume} 'cp {{}} ../out' --"
+    disk.give_to_user()
+    caller.check(f"{beside} ../usb/in/a; {onto} ../usb/in/a")
+    disk.unmount()
+    for line in f"{onto} b", f"{beside} b ../out/in/*":
+        watch = "until grep -qs 'waits, because' ../err; do kill -0 $!; sleep 0.1; done"
+        caller.check(f"rm -f ../err; set -m; {line} 2>../err & {watch}; kill %1")
+    code, _, err = caller.sh(f"{beside} b")
+    assert code == 0 and "only earlier values" in err, err
+    assert (caller.folder / "b.2").read_bytes() == files["b"] and not disk.beneath()
+    (disk.point / "gone for good").mkdir()
+    caller.check(f"{onto} b")
+    assert files_in(disk.point) == files
+
+
+@in_ways(Way.FULL)
+def test_a_new_mount_does_not_expose_the_target_of_a_credentials_link(caller, disk):
+    gate = Gate(caller)
+    (disk.point / "d" / "e").mkdir(parents=True)
+    (disk.point / "plain").write_text("secret")
+    (disk.point / "d" / "id_rsa").symlink_to("../plain")
+    line = f"cd ../usb; ls -l d >&2; {gate.line}; cat d/id$(echo _rsa)"
+    caller.check(f"{LATER} '{line} >{{}}' -- a")
+    gate.await_start()
+    with removable_disk(disk.point / "d" / "e", caller.uid):
+        gate.open()
+        await_reason(caller, "plain")
+    caller.expect_ways()
+
+
+@in_ways(Way.LOCAL)
 def test_a_backup_that_an_interrupted_run_has_made_stays(caller, disk):
     gate = Gate(caller)
     (disk.point / "a").write_text("original")
@@ -311,6 +367,42 @@ def test_a_job_outlasts_the_server_of_its_disk(caller, kind):
         share.mount()
         await_delivery(caller)
         assert files_in(share.folder) == doubled(files)
+
+
+@in_ways(Way.FULL, Way.LOCAL)
+def test_only_a_mount_among_a_jobs_disks_starts_a_further_view(caller):
+    def servers():
+        return set(children_of(caller.worker.pid, b"node.view.server.view_server"))
+
+    gate = Gate(caller)
+    caller.check(f"leoronic_add --name job '{gate.line}'")
+    gate.await_start()
+    before = servers()
+    for change in "mount -t tmpfs none /mnt", "umount -l /mnt":
+        as_root_on(caller.worker, change)
+        caller.check("leoronic_run true")
+        assert servers() <= before
+    new = caller.top / "new"  # The running view does not get this mount.
+    as_root_on(caller.node, 'mkdir "$1"; mount -t tmpfs none "$1"', new)
+    assert caller.check("leoronic_run 'echo 1 >../new/a'; cat ../new/a") == "1\n"
+    as_root_on(caller.node, 'umount -l "$1"', new)
+    gate.open()
+    caller.check(WAIT)
+
+
+@in_ways(Way.FULL)
+def test_a_refused_result_is_fetched_with_the_line_of_the_report(caller):
+    gate = Gate(caller)
+    line = f"echo 1 >../o/{{}}; {gate.line}"
+    caller.check(f"mkdir ../o ../other; {LATER} '{line}' -- a b")
+    gate.await_start(2)
+    caller.check("rmdir ../o; ln -s other ../o")
+    gate.open()
+    assert "may not write" in caller.sh(WAIT)[2]
+    caller.check(advised(caller.sh("leoronic_why job")[2]))
+    caller.check(WAIT)
+    place = f".leoronic_outside{caller.top}/o/"
+    assert files_in(caller.folder) == {place + name: b"1\n" for name in "ab"}
 
 
 @in_ways(Way.PLAIN)

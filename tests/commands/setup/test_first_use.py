@@ -2,14 +2,17 @@
 
 import gzip
 import os
+import shlex
 import signal
 import socket
 import subprocess
 import sys
+from contextlib import ExitStack
 
 import pytest
 
 from node.config.node_settings import read_settings
+from tests.support.faults.removable_disks import files_in, filled, removable_disk
 from tests.support.helpers import CHECKOUT, PATIENCE_S, free_port, processes_of, until
 
 pytestmark = pytest.mark.medium
@@ -109,6 +112,26 @@ def test_a_misspelt_setting_is_reported_and_the_command_runs(user):
     user.env["LEORONIC_CORE"] = "1"
     code, _, err = user.run("run", "true")
     assert code == 0 and "Did you mean LEORONIC_CORES?" in err and "cookie" not in err
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(180)
+def test_the_advice_of_a_temporary_node_lets_the_next_job_wait_for_its_disk(tmp_path):
+    user = Newcomer(tmp_path)
+    user.env.update(LEORONIC_ADDRESS="127.0.0.1", LEORONIC_PORT=str(free_port()))
+    user.env["LEORONIC_COOKIE_FILE"] = str(tmp_path / "cookie")
+    line = "head -c 1M /dev/zero >{}", "--", "a"
+    with removable_disk(user.work, os.geteuid()), ExitStack() as stack:
+        with filled(user.work):
+            code, _, err = user.run("map", *line)
+            assert code == 1 and "ends with this temporary node" in err, err
+            advice = shlex.split(err.rpartition("first type: ")[2])
+            stack.callback(user.run, "stop")
+            subprocess.check_call(advice, cwd=str(user.home), env=user.env)
+            assert user.run("map", "--no-wait", "--name", "job", *line)[0] == 0
+            until("it waits", lambda: "No space" in "".join(user.run("why", "job")[1:]))
+        assert user.run("wait", "job")[0] == 0
+        assert files_in(user.work) == {"a": bytes(1 << 20)}
 
 
 @pytest.mark.slow
