@@ -376,6 +376,9 @@ class Deliveries:
                     ("/" + p, file) for p, file in placement.files.items()
                 )
         inside.notes[:0] = [*outside_notes(part), *placement.notes]
+        if origin.succeeded and not placement.problems:
+            earlier = partial_results.PartialResults(self._site.journal, beside.disks)
+            inside.notes += earlier.on_delivered(origin.key)
         inside.problems += placement.problems
         inside.obstacle = placement.obstacle
 

@@ -203,6 +203,7 @@ class CallersDisks:
         return judged
 
     def _release(self) -> None:
+        self._partial.watch()  # for the runs that were stopped
         self._room = {}
         self._hold.close()
 

@@ -19,6 +19,7 @@ from __future__ import annotations
 import json
 import os
 import stat
+import time
 from contextlib import suppress
 
 from node.contents.delivery_notes import BACKED_UP, abridged
@@ -31,7 +32,7 @@ from records.record import Record
 from records.targets import Sharing
 
 ENDING = ".leoronic-partial"
-UNSEEN_NS = 2 * 10**9  # A run may write for this long after the last look at its file.
+UNSEEN_S = 2  # A run may write for this long after the last look at its file.
 BLOCK_BYTES = 512  # A disk that is pulled out may leave zeros in any of these.
 
 
@@ -46,7 +47,9 @@ class StartNote(NamedTuple):
     """What the journal has about a task's own targets, each by its path."""
 
     first: dict[str, str]  # the version at the task's first start
-    written_ns: dict[str, int]  # the last modification time seen during a run
+    # The first and the last modification time that the latest run was seen to give it,
+    # in seconds. While it is absent, both are the time of the last look.
+    written: dict[str, list[int]]
     backups: dict[str, list[str]]  # their names
 
 
@@ -85,6 +88,9 @@ class PartialResults:
             for path in self._new_targets(note):
                 with suppress(OSError):
                     self._rename(path, note)
+        for path in self._new_targets(note):
+            if not (now[path] and os.path.lexists(self._held(path))):
+                note.written[path] = [int(time.time())] * 2
         self._store(record.key)
         self.has_backups |= bool(note.backups)
 
@@ -93,23 +99,27 @@ class PartialResults:
         status = os.lstat(held)
         if not stat.S_ISREG(status.st_mode):
             return
-        seen_ns = note.written_ns.get(path)
-        is_seen = seen_ns is not None and abs(status.st_mtime_ns - seen_ns) <= UNSEEN_NS
+        first, last = note.written.get(path, (0, 0))
+        is_seen = first - UNSEEN_S <= int(status.st_mtime) <= last + UNSEEN_S
         if is_seen or not status.st_size:
             os.rename(held, held + ENDING)
         else:
             backup = next(free_names(held, BACKUP))
             os.rename(held, backup)
             note.backups.setdefault(path, []).append(os.path.basename(backup))
+        sync(os.path.dirname(held))
 
     def watch(self) -> None:
         """During the runs: note what they have written so far."""
         for task, note in self.notes.items():
-            before = dict(note.written_ns)
+            before = dict(note.written)
             for path in self._new_targets(note):
                 with suppress(OSError):
-                    note.written_ns[path] = os.lstat(self._held(path)).st_mtime_ns
-            if note.written_ns != before:
+                    status = status_of(self._held(path))
+                    now = int(status.st_mtime if status else time.time())
+                    first, last = before.get(path, (now, now))
+                    note.written[path] = [first if status and now >= last else now, now]
+            if note.written != before:
                 with suppress(OSError):
                     self._store(task)
 
@@ -123,6 +133,16 @@ class PartialResults:
                 with suppress(OSError):
                     if not _remove_if_contained(self._held(backup), self._held(path)):
                         kept.append(BACKED_UP.format(path=abridged(path), other=name))
+        return kept
+
+    def on_delivered(self, task: str) -> list[str]:
+        """Conclude after another machine's success; tell of the backups that stay."""
+        noted = self._journal.start_of(task)
+        if noted:
+            self.notes[task] = StartNote(*json.loads(noted))
+            self._repeated.add(task)
+        kept = self.review_backups(task)
+        self.settle(task, has_succeeded=True)
         return kept
 
     def settle(self, task: str, has_succeeded: bool) -> None:

@@ -212,7 +212,7 @@ def test_a_partial_result_does_not_pass_for_a_finished_one(caller, disk, fault):
 def test_a_file_that_was_made_after_an_interruption_stays(caller, disk):
     """Each run begins otherwise, as Ogg files do. The file `c` is left as it was."""
     gate = Gate(caller)
-    (caller.folder / "s.sh").write_text(f"echo begun $$; sleep 1; {gate.line}")
+    (caller.folder / "s.sh").write_text(f"echo begun $$; {gate.line}")
     caller.check(f"{LATER} 'test -e ../usb/{{}} || bash s.sh >../usb/{{}}' -- a b c")
     gate.await_start(3)
     caller.node.stop()
@@ -225,6 +225,22 @@ def test_a_file_that_was_made_after_an_interruption_stays(caller, disk):
     assert code == 0 and "the previous version is in a.~1~" in err, err
     beginnings = {name: data[:6] for name, data in files_in(disk.point).items()}
     assert beginnings == {"a.~1~": b"my own", **dict.fromkeys("abc", b"begun ")}
+
+
+@in_ways(Way.FULL)
+def test_a_partial_result_goes_when_another_machine_completes_its_task(caller, disk):
+    gate, worker = Gate(caller), caller.worker.address
+    (caller.folder / "s.sh").write_text(f"echo $$; {gate.line}; head -c 1M /dev/zero")
+    caller.check(f"leoronic_undrain; leoronic_drain {worker}")
+    caller.check(f"{LATER} 'bash s.sh >../usb/{{}}' -- a")
+    gate.await_start()
+    with filled(disk.point):
+        gate.open()
+        until("it is set aside", (disk.point / "a.leoronic-partial").exists)
+        caller.check("leoronic_drain")
+    caller.check(f"leoronic_undrain {worker}; {WAIT}")
+    assert list(files_in(disk.point)) == ["a"]
+    assert (disk.point / "a").read_bytes().endswith(bytes(1 << 20))
 
 
 @in_ways(Way.LOCAL)
