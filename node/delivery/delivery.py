@@ -324,7 +324,7 @@ class Deliveries:
         for path, entry in manifest.outside.items():
             full = _root(request) + path
             status = status_of(full)
-            if os.path.lexists(full + partial_results.ENDING):
+            if os.path.lexists(partial_results.partial_path(full)):
                 return True
             if entry.kind is Kind.FILE and path not in placed and status is not None:
                 if not entry.base or is_touched_since(status, origin.added_ns):

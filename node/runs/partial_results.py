@@ -21,11 +21,12 @@ import os
 import stat
 import time
 from contextlib import suppress
+from hashlib import sha256
 
 from node.contents.delivery_notes import BACKED_UP, abridged
 from node.contents.disk_presence import DiskHold
 from node.contents.filesystem import status_of
-from node.contents.spelling import BACKUP, free_names
+from node.contents.spelling import BACKUP, free_names, numbered
 from node.disk import sync
 from records.compat import NamedTuple, Protocol
 from records.record import Record
@@ -34,6 +35,14 @@ from records.targets import Sharing
 ENDING = ".leoronic-partial"
 UNSEEN_S = 2  # A run may write for this long after the last look at its file.
 BLOCK_BYTES = 512  # A disk that is pulled out may leave zeros in any of these.
+
+
+def partial_path(path: str) -> str:
+    """Return where a partial file is set aside. A name that is cut gets a hash."""
+    if next(numbered(path, ENDING)) == path + ENDING:
+        return path + ENDING
+    digest = sha256(os.fsencode(os.path.basename(path))).hexdigest()
+    return next(numbered(path, f".{digest[:16]}{ENDING}"))
 
 
 class StartJournal(Protocol):
@@ -102,7 +111,7 @@ class PartialResults:
         first, last = note.written.get(path, (0, 0))
         is_seen = first - UNSEEN_S <= int(status.st_mtime) <= last + UNSEEN_S
         if is_seen or not status.st_size:
-            os.rename(held, held + ENDING)
+            os.rename(held, partial_path(held))
         else:
             backup = next(free_names(held, BACKUP))
             os.rename(held, backup)
@@ -153,9 +162,9 @@ class PartialResults:
         for path in map(self._held, note.first if task in self._repeated else ()):
             with suppress(OSError):
                 if not os.path.lexists(path):
-                    os.rename(path + ENDING, path)
+                    os.rename(partial_path(path), path)
                 elif has_succeeded:
-                    os.unlink(path + ENDING)
+                    os.unlink(partial_path(path))
                     sync(os.path.dirname(path))
         self._journal.note_start(task, "")
 

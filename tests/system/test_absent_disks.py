@@ -188,12 +188,13 @@ def test_results_wait_for_room_on_a_second_disk(caller, disk, ending):
 @in_ways(Way.LOCAL)
 @pytest.mark.parametrize("fault", ["kill", extra("pull")])
 def test_a_partial_result_does_not_pass_for_a_finished_one(caller, disk, fault):
-    gate = Gate(caller)
+    gate, names = Gate(caller), ["a", "é" * 127 + "1", "é" * 127 + "2"]
     (caller.folder / "s.sh").write_text(
         f"echo begun; sync -f ../usb; {gate.line}; echo ended; :"
     )
-    caller.check(f"{LATER} 'test -e ../usb/{{}} || bash s.sh >../usb/{{}}' -- a")
-    gate.await_start()
+    line = "test -e ../usb/{} || bash s.sh >../usb/{}"
+    caller.check(f"{LATER} '{line}' -- {' '.join(names)}")
+    gate.await_start(len(names))
     if fault == "kill":
         caller.node.kill9()
         caller.start_worker()
@@ -205,7 +206,7 @@ def test_a_partial_result_does_not_pass_for_a_finished_one(caller, disk, fault):
         disk.unmount()
         disk.mount()
     caller.check(WAIT)
-    assert files_in(disk.point) == {"a": b"begun\nended\n"}
+    assert files_in(disk.point) == dict.fromkeys(names, b"begun\nended\n")
 
 
 @in_ways(Way.LOCAL)
