@@ -135,8 +135,11 @@ class Night:
 
 
 @contextmanager
-def machines_and_disks(rng, worker_mb=300, is_shared=False):
-    """Yield a LAN, and the disks that its laptop has at /mnt/lib and /mnt/out."""
+def machines_and_disks(rng, worker_mb=300, sharing=""):
+    """Yield a LAN, and the disks that its laptop has at /mnt/lib and /mnt/out.
+
+    With `sharing`, the workers mount /mnt too: --rbind includes the disks.
+    """
     netlab.require()
     with ExitStack() as stack:
         top = stack.enter_context(tempfile.TemporaryDirectory(dir="/var/tmp"))
@@ -148,8 +151,8 @@ def machines_and_disks(rng, worker_mb=300, is_shared=False):
             stack.enter_context(removable_disk(p, USERS["ann"], 128)) for p in points
         ]
         worker = Setup(HOST, disk_mb=worker_mb, follows_mounts=True)
-        if is_shared:
-            worker = worker._replace(mounts=f"mount --rbind {top} /mnt")
+        if sharing:
+            worker = worker._replace(mounts=f"mount {sharing} {top} /mnt")
         other = worker._replace(is_ghost=rng.random() < 0.5)
         laptop = CALLER._replace(
             disk_mb=400,
@@ -238,7 +241,7 @@ def test_waiting_results_do_not_fill_the_workers():
 
 @pytest.mark.ci
 def test_workers_that_mount_the_same_disk_wait_for_it_too():
-    with machines_and_disks(random.Random(1), is_shared=True) as (lan, (_, out)):
+    with machines_and_disks(random.Random(1), sharing="--rbind") as (lan, (_, out)):
         laptop, night = lan.first, Night(lan, [out])
         folder = laptop.folder("work")
         files = library(folder, [f"{number}.raw" for number in range(24)], 50_000)
@@ -256,6 +259,27 @@ def test_workers_that_mount_the_same_disk_wait_for_it_too():
         out.mount()
         assert await_end(laptop) == []
         assert files_in(out.point / "o") == files
+
+
+@pytest.mark.ci
+def test_a_disk_inside_a_shared_mount_is_the_callers_if_workers_lack_it():
+    with machines_and_disks(random.Random(1), sharing="--bind") as (lan, (lib, out)):
+        laptop = lan.first
+        folder = laptop.folder("work")
+        (lib.point / "tags").write_text("jazz\n")
+        (lib.point.parent / "logs").mkdir()
+        (lib.point.parent / "logs").chmod(0o777)
+        lan.drain_callers()
+        line = "cat /mnt/lib/* >/mnt/out/{}; echo {} >>/mnt/logs/all"
+        laptop.check(f"leoronic_map '{line}' -- a b", folder)
+        assert files_in(out.point) == {"a": b"jazz\n", "b": b"jazz\n"}
+        assert sorted(laptop.check("cat /mnt/logs/all").split()) == ["a", "b"]
+
+        laptop.check("mkdir /mnt/lib/w; cd /mnt/lib/w; leoronic_run 'cp ../tags c'")
+        assert (lib.point / "w" / "c").read_text() == "jazz\n"
+        for disk in lib, out:
+            disk.unmount()
+            assert disk.beneath() == []
 
 
 @pytest.mark.timeout(600)

@@ -104,10 +104,17 @@ class MountPlanner:
         shared = [
             path for path, each in scope.mounts.items() if sources.get(path) == each
         ]
+        # Through a shared mount, a task would land beneath these mount points.
+        lacking = [
+            path
+            for path in scope.mounts
+            if is_within_any(path, shared) and path not in shared
+            if not is_within(path, top)
+        ]
         programs = [scope.home, *scope.prefixes]
         remote = RemoteMounts()
         data = _data_folders(scope, remote)
-        data = [f for f in data if not (f in programs or f in shared)]
+        data = [f for f in data if f not in (*programs, *shared, *lacking)]
         own = [self._own.program, self._own.temporary]
         folders = [
             folder
@@ -116,6 +123,7 @@ class MountPlanner:
             if not is_within(folder, top)
         ]
         grafts, links = _grafts(scope, folders, [*shared, self._own.state])
+        grafts = [path for path in grafts if not is_within_any(path, lacking)]
         covers = _covers(scope, [*grafts, *links, self._own.state], sources)
         # It would answer with this machine's users.
         steps.append(["bind if there", self._empty, places.NAME_CACHE])
@@ -125,7 +133,8 @@ class MountPlanner:
             steps += [*_filling(folder, likeness), ["bind", likeness, folder]]
         direct = (p for p in (*shared, self._own.state) if not is_within(p, top))
         reals = {path: _real(path, remote) for path in (*folders, *direct)}
-        mounts = {path: NODE + real for path, real in reals.items() if real}
+        mounts = {path: CALLER + path for path in lacking}
+        mounts.update({path: NODE + real for path, real in reals.items() if real})
         mounts.update({path: CALLER + path for path in (*grafts, *covers)})
         mounts[top] = DIRECTORY
         steps += [["bind", "directory", "root" + DIRECTORY], ["pivot", "root", NODE]]

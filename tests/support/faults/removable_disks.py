@@ -25,7 +25,7 @@ class RemovableDisk:
     def mount(self):
         """Mount it under another device name, once nothing uses it any more."""
         until("the disk is released", lambda: not run("losetup", "-j", self._image), 90)
-        assert self.beneath() == [], "something was created beneath the mount point"
+        assert self.beneath() == [], f"beneath the mount point: {self.beneath()}"
         attach = "losetup", "--find", "--show", self._image
         devices = [run(*attach).strip() for _ in range(2)]
         try:
