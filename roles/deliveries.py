@@ -37,6 +37,7 @@ from records.compat import Protocol
 from records.ended import CauseKind, classify
 from records.record import Content, Phase, Record
 from records.submitter import DIRECTORY_NAME
+from records.targets import own_paths
 from records.ways import direct_runs, may_write_outside, was_cut_off_at_home, way_of
 
 if TYPE_CHECKING:
@@ -241,6 +242,8 @@ class ResultDeliveries:
         )
         if workspace is not None and workspace.umask is not None:
             origin = origin._replace(umask=workspace.umask)
+        if len(record.runs) > 1:
+            origin = origin._replace(maybe_partial=own_paths(record.needs.targets))
         manifest, *large = interim or run.results
         holders = [*self._owner.holders(run.worker), self._node_id]
         index = record.needs.file(DIRECTORY_NAME)

@@ -122,6 +122,7 @@ class DiskHold:
 
     def __init__(self) -> None:
         self._held: dict[NotedDisk, tuple[int, Mount]] = {}
+        self.foreign: Disks = ()  # Only another machine has these, even within ours.
 
     def add(self, disks: Iterable[NotedDisk]) -> None:
         """Hold further disks."""
@@ -138,8 +139,11 @@ class DiskHold:
 
     def path_of(self, path: str) -> str:
         """Like `path_to`, for a path without links; '' if it is on no held disk."""
-        disk = max((each for each in self._held if each.has(path)), default=None)
-        return "" if disk is None else self.path_to(disk) + path[len(disk.point) :]
+        around = (each for each in (*self._held, *self.foreign) if each.has(path))
+        disk = max(around, default=None)
+        if disk is None or disk not in self._held:
+            return ""
+        return self.path_to(disk) + path[len(disk.point) :]
 
     def unmounted(self) -> Iterator[NotedDisk]:
         """Yield the disks to which their paths no longer lead. Does not block."""

@@ -56,6 +56,7 @@ class Origin(NamedTuple):
     line: str = ""  # its command
     named: Sequence[str] = ()  # its directory and the paths in its line, all absolute
     is_repeat: bool = False  # An earlier attempt may have placed a part of the result.
+    maybe_partial: Sequence[str] = ()  # its own targets, if it has had other runs
 
 
 class Occupant(NamedTuple):

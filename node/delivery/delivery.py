@@ -378,7 +378,7 @@ class Deliveries:
         inside.notes[:0] = [*outside_notes(part), *placement.notes]
         if origin.succeeded and not placement.problems:
             earlier = partial_results.PartialResults(self._site.journal, beside.disks)
-            inside.notes += earlier.on_delivered(origin.key)
+            inside.notes += earlier.on_delivered(origin.key, origin.maybe_partial)
         inside.problems += placement.problems
         inside.obstacle = placement.obstacle
 

@@ -113,6 +113,7 @@ class CallersDisks:
         key, record = self._runs[0]
         job = await self._views.job_of(record, key)
         task = await self._way.prepare()  # It does without a view if a mount hangs.
+        self._hold.foreign = tuple(set(self._direct).difference(job.shared_disks))
         self._needed = self._direct = job.shared_disks if task.view else []
         if self._needed:
             await self._thread.submit(self._begin)

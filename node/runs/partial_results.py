@@ -22,6 +22,7 @@ import stat
 import time
 from contextlib import suppress
 from hashlib import sha256
+from typing import Iterable
 
 from node.contents.delivery_notes import BACKED_UP, abridged
 from node.contents.disk_presence import DiskHold
@@ -30,7 +31,7 @@ from node.contents.spelling import BACKUP, free_names, numbered
 from node.disk import sync
 from records.compat import NamedTuple, Protocol
 from records.record import Record
-from records.targets import Sharing
+from records.targets import own_paths
 
 ENDING = ".leoronic-partial"
 UNSEEN_S = 2  # A run may write for this long after the last look at its file.
@@ -84,7 +85,7 @@ class PartialResults:
 
     def set_aside(self, record: Record) -> None:
         """Prepare for the next run of a task."""
-        own = [t.path for t in record.needs.targets if t.sharing is Sharing.OWN]
+        own = own_paths(record.needs.targets)
         if ">>" in record.command or not any(map(self._hold.path_of, own)):
             return
         now = {path: _version_at(self._held(path)) for path in own}
@@ -144,13 +145,16 @@ class PartialResults:
                         kept.append(BACKED_UP.format(path=abridged(path), other=name))
         return kept
 
-    def on_delivered(self, task: str) -> list[str]:
-        """Conclude after another machine's success; tell of the backups that stay."""
+    def on_delivered(self, task: str, targets: Iterable[str]) -> list[str]:
+        """Conclude after another machine's success; tell of the backups that stay.
+
+        A worker that shares the disk may have set `targets` aside, with no note here.
+        """
         noted = self._journal.start_of(task)
         if noted:
             self.notes[task] = StartNote(*json.loads(noted))
-            self._repeated.add(task)
         kept = self.review_backups(task)
+        self._settle_files(targets, has_succeeded=True)
         self.settle(task, has_succeeded=True)
         return kept
 
@@ -159,14 +163,18 @@ class PartialResults:
         note = self.notes.pop(task, None)
         if note is None:
             return
-        for path in map(self._held, note.first if task in self._repeated else ()):
+        if task in self._repeated:
+            self._settle_files(filter(self._hold.path_of, note.first), has_succeeded)
+        self._journal.note_start(task, "")
+
+    def _settle_files(self, targets: Iterable[str], has_succeeded: bool) -> None:
+        for path in map(self._held, targets):
             with suppress(OSError):
                 if not os.path.lexists(path):
                     os.rename(partial_path(path), path)
                 elif has_succeeded:
                     os.unlink(partial_path(path))
                     sync(os.path.dirname(path))
-        self._journal.note_start(task, "")
 
 
 def _remove_if_contained(backup: str, path: str) -> bool:

@@ -262,6 +262,30 @@ def test_workers_that_mount_the_same_disk_wait_for_it_too():
 
 
 @pytest.mark.ci
+def test_a_workers_partial_result_goes_when_the_whole_one_is_delivered():
+    with machines_and_disks(random.Random(1), sharing="--rbind") as (lan, (_, out)):
+        laptop = lan.first
+        folder = laptop.folder("work")
+        (folder / "s.sh").write_text(
+            "echo; until [ -e /mnt/go ]; do sleep 0.1; done; head -c 1M /dev/zero"
+        )
+        out.point.chmod(0o777)
+        lan.drain_callers()
+        laptop.check("leoronic_map --no-wait 'bash s.sh >/mnt/out/{}' -- a", folder)
+        until("it has begun", lambda: files_in(out.point) == {"a": b"\n"})
+        with filled(out.point):
+            laptop.check("; ".join(f"leoronic_drain {w.address}" for w in lan.workers))
+            (out.point.parent / "go").touch()
+            until("it is set aside", (out.point / "a.leoronic-partial").exists)
+        out.unmount()
+        out.mount()  # As another device, it no longer counts as shared.
+        laptop.check(f"leoronic_undrain {lan.workers[0].address}")
+        assert await_end(laptop) == []
+        assert os.listdir(str(out.point)) == ["a"]
+        assert (out.point / "a").read_bytes() == b"\n" + bytes(1 << 20)
+
+
+@pytest.mark.ci
 def test_a_disk_inside_a_shared_mount_is_the_callers_if_workers_lack_it():
     with machines_and_disks(random.Random(1), sharing="--bind") as (lan, (lib, out)):
         laptop = lan.first
