@@ -201,14 +201,7 @@ class ResultDeliveries:
         is_node = record.home.node == node or record.home.node in former
         return is_node and os.path.normpath(record.home.directory) == directory
 
-    def _request(
-        self,
-        record: Record,
-        run_key: str,
-        directory: str,
-        overwrite: bool,
-        interim: Sequence[Content] = (),
-    ) -> DeliveryRequest:
+    def _origin(self, record: Record, run_key: str) -> Origin:
         run = record.runs[run_key]
         workspace = record.needs.workspace
         submitter = record.needs.submitter
@@ -244,6 +237,18 @@ class ResultDeliveries:
             origin = origin._replace(umask=workspace.umask)
         if len(record.runs) > 1:
             origin = origin._replace(maybe_partial=own_paths(record.needs.targets))
+        return origin
+
+    def _request(
+        self,
+        record: Record,
+        run_key: str,
+        directory: str,
+        overwrite: bool,
+        interim: Sequence[Content] = (),
+    ) -> DeliveryRequest:
+        run = record.runs[run_key]
+        origin = self._origin(record, run_key)
         manifest, *large = interim or run.results
         holders = [*self._owner.holders(run.worker), self._node_id]
         index = record.needs.file(DIRECTORY_NAME)
