@@ -1,14 +1,18 @@
 """Jobs that people build a cluster for: alone, with another tool and with Leoronic.
 
     bash tests/run --bench real_jobs
-    REAL_JOBS="frames:12 build:lua" bash tests/run --bench real_jobs    # other sizes
+    REAL_JOBS="songs:200 photos:150:eight build:lua" REAL_WAYS="parallel cold" bash ...
+
+A row is a job of real_inputs.py, its number of tasks, and perhaps one of LANS. The ways
+are `alone`, `parallel`, `cold` and `warm`: a second job, with other inputs.
 
 This needs root. The machines are those of builds.py. The other tool's machines have the
 laptop's programs, and Leoronic's have only Python and empty caches. Every task does
-fixed work, and all three ways must give the same files.
+fixed work, and all ways must give the same files.
 """
 
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -18,13 +22,17 @@ from typing import NamedTuple
 from tests.bench import builds, testbed
 from tests.bench.builds import HELPER, LAPTOP
 from tests.bench.laptop import loop_of
-from tests.bench.views import called_s
+from tests.bench.machine_shares import Shares, TaskRun
+from tests.bench.real_inputs import JOBS, write_inputs
 from tests.support.machines import netlab
-from tests.support.machines.bare_lan import CALLER, HOST, Setup, bare_lan
+from tests.support.machines.bare_lan import BARE, CALLER, HOST, Setup, bare_lan
 
-ROWS = "frames:24 videos:24 build:ninja photos:60 checksums:12"
-OTHERS = 3
+ROWS = """photos:200 songs:48 clips:60 logs:20 frames:24 build:ninja
+    photos:200:eight photos:200:disks clips:12:viewless halves:12"""
+WAYS = "alone parallel cold warm"
 TIMEOUT_S = 3600
+# Bash measures a task that is not Leoronic's, without a further process.
+TIMED = 'TIMEFORMAT="task $HOSTNAME $EPOCHREALTIME %%3U %%3S"; time %s'
 SSH_PORT = 2222
 SSHD = (
     "/usr/sbin/sshd -D -f /dev/null -h /home/bob/host -o PidFile=none -o StrictModes=no"
@@ -41,56 +49,36 @@ ControlMaster auto
 ControlPath ~/control-%h
 ControlPersist 600
 """
-FFMPEG = "ffmpeg -nostdin -v error"
-VIDEOS = f"""
-{FFMPEG} -f lavfi -i testsrc2=s=1280x720:d=4,noise=alls=9:allf=t \
-    -c:v mpeg2video -q:v 3 -threads 1 -bitexact model.mkv
-for n in $(seq COUNT); do
-    {FFMPEG} -i model.mkv -c copy -metadata title=$n -bitexact $n.mkv
-done
-rm model.mkv
-"""
-PHOTOS = """
-convert -size 400x300 -seed 1 plasma: -resize 1600x1200 model.jpg
-for n in $(seq COUNT); do { cat model.jpg; echo $n; } >$n.jpg; done
-rm model.jpg
-"""
-LARGE = "for n in $(seq COUNT); do yes $n | openssl enc -aes-128-ctr -K 1 -iv $n"
-LARGE += " 2>/dev/null | head -c 40MB >$n.bin; done"
 
 
-class Job(NamedTuple):
-    """Task N reads `source`, if there is one, and writes N.out."""
+class Machines(NamedTuple):
+    """The machines of a row."""
 
-    line: str
-    source: str = ""
-    prepare: str = ":"
+    laptop: Setup = CALLER._replace(share=LAPTOP)
+    helper: Setup = Setup(share=HELPER)
+    helpers: int = 3
 
 
-JOBS = {
-    "frames": Job(
-        "convert -limit thread 1 -size 960x540 -seed {} plasma: -paint 10 jpg:{}.out"
-    ),
-    "videos": Job(
-        FFMPEG + " -threads 1 -i {}.mkv -vf scale=854:-2 -c:v libx264 -threads 1"
-        " -crf 26 -f mp4 {}.out",
-        "{}.mkv",
-        VIDEOS,
-    ),
-    "photos": Job("convert {}.jpg -resize 25% jpg:{}.out", "{}.jpg", PHOTOS),
-    "checksums": Job("sha512sum {}.bin >{}.out", "{}.bin", LARGE),
+USUAL = Machines()
+OLD_DISK = {"disk_mb": 20_000, "has_slow_disk": True}
+LANS = {
+    "": USUAL,
+    # All are half as fast, so that they fit two cores. The limit is 5.
+    "eight": Machines(CALLER._replace(share=LAPTOP / 2), Setup(share=HELPER / 2), 8),
+    "disks": Machines(*(setup._replace(**OLD_DISK) for setup in USUAL[:2])),
+    "viewless": Machines(helper=USUAL.helper._replace(has_views=False)),
 }
 
 
-def cluster(others):
-    first = CALLER._replace(share=LAPTOP)
-    return bare_lan(*[others] * OTHERS, first=first, is_drained=False)
+def cluster(machines, system):
+    helpers = [machines.helper._replace(system=system)] * machines.helpers
+    return bare_lan(*helpers, first=machines.laptop, is_drained=False)
 
 
 @contextmanager
-def ssh_lan():
-    """Yield a laptop, and the command of GNU parallel. No node is running."""
-    with cluster(Setup(HOST, share=HELPER)) as lan, ExitStack() as servers:
+def ssh_lan(machines):
+    """Yield a LAN, and the command of GNU parallel. No node is running."""
+    with cluster(machines, HOST) as lan, ExitStack() as servers:
         laptop = lan.first
         for machine in lan.all:
             machine.stop()
@@ -109,60 +97,72 @@ def ssh_lan():
             connect = f"{ssh} {machine.address} true </dev/null &>/dev/null"
             laptop.check(f"until {connect}; do sleep 0.1; done", timeout=30)
         logins = ",".join(["1/:", *(f"1/{each.address}" for each in lan.workers)])
-        yield laptop, f"parallel --will-cite --ssh '{ssh}' -S {logins} --workdir ."
+        yield lan, f"parallel --will-cite --ssh '{ssh}' -S {logins} --workdir ."
 
 
-def prepared_folder(laptop, job, count):
-    folder = laptop.folder("work")
-    laptop.check(job.prepare.replace("COUNT", count) + "\nsync -f .", folder, TIMEOUT_S)
-    return folder
+def task_runs(laptop, output, earlier):
+    """Return the runs that TIMED has printed, or those after a node's `earlier`."""
+    if laptop.is_up():
+        rows = laptop.rows()[earlier:]
+        return [TaskRun(r["node"], r["started"], r["cpu_seconds"]) for r in rows]
+    found = re.findall(r"(?m)^task (\S+) (\S+) (\S+) (\S+)$", output)
+    return [TaskRun(name, float(at), float(u) + float(s)) for name, at, u, s in found]
 
 
-def timed(laptop, folder, command):
-    """Return a command's seconds, and the checksums of its results. Remove those."""
-    seconds = called_s(laptop, folder, command, TIMEOUT_S)
-    return seconds, laptop.check("cksum *.out; rm *.out", folder)
+def measure_way(lan, way, job, numbers, command):
+    """Run a command on new inputs, print its figures, and return its results."""
+    laptop, folder = lan.first, lan.first.folder(way)
+    write_inputs(folder, job, numbers)
+    laptop.own(folder)
+    command = command.replace("VALUES", "{%d..%d}" % (numbers[0], numbers[-1]))
+    with Shares([laptop] if way == "alone" else lan.all) as shares:
+        output = laptop.check(f"{command} 2>&1", folder, TIMEOUT_S)
+    runs = task_runs(laptop, output, numbers[0] - 1)
+    print(f"  {way}: {shares.speed(runs):.2f}, in {shares.seconds:.1f} s")
+    print(*("    " + line for line in shares.lines(runs)), sep="\n", flush=True)
+    results = laptop.check("cksum *.out", folder)
+    sums = {line.split()[0] for line in results.splitlines()}
+    assert len(sums) == len(runs) == len(numbers), "results are missing or equal"
+    shutil.rmtree(str(folder))
+    return results
 
 
-def measure_map(name, count):
-    job = JOBS[name]
-    line = shlex.quote(job.line)
-    values = f"$(seq {count})"
-    with ssh_lan() as (laptop, parallel):
-        folder = prepared_folder(laptop, job, count)
-        megabytes = sum(path.stat().st_size for path in folder.iterdir()) // 10**6
-        alone_s, expected = timed(laptop, folder, loop_of(job.line, values))
-        parallel += " --cleanup --return {}.out"
-        if job.source:
-            parallel += " --transferfile " + job.source
-        parallel_s, theirs = timed(laptop, folder, f"{parallel} {line} ::: {values}")
-    with cluster(Setup(share=HELPER)) as lan:
-        laptop = lan.first
-        folder = prepared_folder(laptop, job, count)
-        our_s, ours = timed(laptop, folder, f"leoronic_map {line} -- {values}")
-        elsewhere = sum(row["node"] != laptop.name for row in laptop.rows())
-    assert len(expected.splitlines()) == int(count)
-    assert ours == theirs == expected, "the results differ"
-    return [
-        f"{megabytes} MB",
-        f"alone {alone_s:.1f} s",
-        f"GNU parallel {alone_s / parallel_s:.2f}",
-        f"map {alone_s / our_s:.2f}",
-        f"{elsewhere} of {count} elsewhere",
-    ]
+def measure_map(ways, name, count, lan_name=""):
+    job, machines = JOBS[name], LANS[lan_name]
+    numbers, results = range(1, int(count) + 1), set()
+    if ways & {"alone", "parallel"}:
+        with ssh_lan(machines) as (lan, parallel):
+            parallel += " --cleanup --return {}.out"
+            parallel += f" --transferfile {job.source}" if job.source else ""
+            commands = {
+                "alone": loop_of(TIMED % job.line, "VALUES"),
+                "parallel": f"{parallel} {shlex.quote(TIMED % job.line)} ::: VALUES",
+            }
+            for way in sorted(ways & set(commands)):
+                results.add(measure_way(lan, way, job, numbers, commands[way]))
+    if ways & {"cold", "warm"}:
+        with cluster(machines, BARE) as lan:
+            command = f"leoronic_map {shlex.quote(job.line)} -- VALUES"
+            results.add(measure_way(lan, "cold", job, numbers, command))
+            if "warm" in ways:
+                others = [number + len(numbers) for number in numbers]
+                measure_way(lan, "warm", job, others, command)
+    assert len(results) == 1, "the results differ"
 
 
 def measure():
-    """Print a line for each row."""
-    programs = "convert ffmpeg openssl distcc cmake ninja".split()
+    """Print the figures of each row."""
+    programs = "convert ffmpeg lame xz distcc cmake ninja".split()
     lacking = [f"needs {name}" for name in programs if not shutil.which(name)]
     why_not = netlab.missing() or testbed.missing() or ", ".join(lacking)
     if why_not:
         print("real_jobs: " + why_not)
         return
+    ways = set(os.environ.get("REAL_WAYS", WAYS).split())
     for row in os.environ.get("REAL_JOBS", ROWS).split():
-        name, _, size = row.partition(":")
-        cells = (
-            builds.measure_speed(size) if name == "build" else measure_map(name, size)
-        )
-        print("| %s |" % " | ".join([row, *cells]), flush=True)
+        print(row, flush=True)
+        name, *details = row.split(":")
+        if name == "build":
+            print("  " + ", ".join(builds.measure_speed(*details)), flush=True)
+        else:
+            measure_map(ways, name, *details)

@@ -1,10 +1,13 @@
 """Processor quotas, which slow a machine's tasks and its node alike (needs root)."""
 
+import os
+from itertools import product
 from pathlib import Path
 
 TOP = Path("/sys/fs/cgroup")
 # With the usual 100 ms, a busy node would freeze for 80, unlike one on a slow machine.
 PERIOD_S = 0.02
+SLOW_DISK = {"bps": 50_000_000, "iops": 80}  # a laptop's, with 5,400 rpm
 IS_UNIFIED = (TOP / "cgroup.controllers").exists()
 # `ip netns exec` mounts a new /sys, in which a node would not find its quota.
 MOUNT = (
@@ -21,12 +24,33 @@ class Quota:
     def __init__(self, name, share):
         self._path = TOP / name if IS_UNIFIED else TOP / "cpu" / name
         self._account = self._path if IS_UNIFIED else TOP / "cpuacct" / name
-        self._groups = {self._path.resolve(), self._account.resolve()}
-        enter, self.prefix = 'echo $$ >"$0/cgroup.procs" && exec "$@"', []
-        for group in self._groups:
-            group.mkdir()
-            self.prefix += ["sh", "-c", enter, str(group)]
+        self._disk = self._path if IS_UNIFIED else TOP / "blkio" / name
+        self._groups, self.prefix = set(), []
+        self._add_group(self._path)
+        self._add_group(self._account)
         self.set(share)
+
+    def _add_group(self, path):
+        if path.resolve() not in self._groups:
+            path.mkdir()
+            self._groups.add(path.resolve())
+            enter = 'echo $$ >"$0/cgroup.procs" && exec "$@"'
+            self.prefix += ["sh", "-c", enter, str(path)]
+
+    def slow_down_disk(self, path):
+        """Limit its use of the disk of a path. This may extend `prefix`.
+
+        Version 1 of cgroups does not limit what the kernel writes in the background.
+        """
+        self._add_group(self._disk)
+        number = path.stat().st_dev
+        device = f"{os.major(number)}:{os.minor(number)}"
+        for way, (unit, most) in product(("read", "write"), SLOW_DISK.items()):
+            if IS_UNIFIED:
+                (self._disk / "io.max").write_text(f"{device} {way[0]}{unit}={most}")
+            else:
+                limit = self._disk / f"blkio.throttle.{way}_{unit}_device"
+                limit.write_text(f"{device} {most}")
 
     def used_s(self):
         """Return the processor time of all its processes so far."""

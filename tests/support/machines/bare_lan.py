@@ -87,6 +87,7 @@ class Setup(NamedTuple):
     share: float = 0  # of one core. With such a quota, the machine has one slot.
     mounts: str = ":"  # commands that root runs in each of its mount namespaces
     disk_mb: int = 0  # Its /home is an ext4 disk of this size.
+    has_slow_disk: bool = False  # With a quota, that is like a hard disk of 2008.
     copy_limit: str = ""  # LEORONIC_COPY_LIMIT
     follows_mounts: bool = False  # It sees changes below the test's shared mounts.
 
@@ -139,6 +140,8 @@ class UserMachine(netlab.Machine):
         self.prefix += [f"{quotas.MOUNT if setup.share else ':'}; {setup.mounts}"]
         if setup.share:
             self.quota = quotas.Quota(self.space, setup.share)
+            if setup.has_slow_disk:
+                self.quota.slow_down_disk(self.user_home)
             self.prefix[:0], self.env["LEORONIC_CORES"] = self.quota.prefix, "1"
         self.prefix += ["setarch", "i686"] if setup.system == BARE_I386 else []
         self.prefix += ["setpriv", f"--reuid={self.uid}", f"--regid={self.uid}"]
