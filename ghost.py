@@ -219,9 +219,9 @@ class Ghost(Machine[ghostcore.GhostCore]):
         self.core.on_link(link.name, link.writer)
         self.keyring.on_link(link.name)
 
-    def on_frame(self, link: net.Link, kind: str, fields: net.Fields) -> None:
+    def on_frame(self, link: net.Link, kind: str, fields: net.Fields) -> object:
         """Handle a frame from the clairvoyant."""
-        self.take(link.name, kind, fields)
+        return self.take(link.name, kind, fields)
 
     def on_ended(self, link: net.Link) -> None:
         """Forget a link that has ended, or a dial that has failed."""

@@ -16,6 +16,8 @@ IPv6 is not supported.
 from __future__ import annotations
 
 import errno
+import os
+import re
 import socket
 import sys
 from collections import deque
@@ -24,7 +26,7 @@ from enum import Enum, auto
 from itertools import chain, count
 from typing import Callable, Iterable
 
-from node.loop import NO_NEWS, Loop
+from node.loop import NO_NEWS, Loop, news_in
 from node.tls.cookie_keys import SessionKeys
 from node.version import PROTOCOL
 from node.wire import (
@@ -52,17 +54,23 @@ SEND_BUFFER_BYTES = 64 << 10  # fills 100 Mbit/s with a round trip of 5 ms
 WAITING_BYTES_MAX = 4 << 20  # a peer further behind is dropped, and catches up later
 SMALL_BYTES = 1000  # a stream's answer up to this size does not wait behind files
 EARLY_BYTES = 160 << 10  # of a stream go before later parts; a view's chunk fits
-READ_BYTES = 120 << 10  # at a time; from 128 KiB on, malloc asks the kernel each time
+READ_BYTES = 320 << 10  # at a time; a stream's longest piece fits
+# Before Linux 4.19, a socket that waits for more than its buffer holds may not wake.
+_LINUX = [int(number) for number in re.findall("[0-9]+", os.uname().release)[:2]]
+WAKE_BYTES_MAX = READ_BYTES if _LINUX >= [4, 19] else 1
 
 # Pythons that were built for old systems, such as conda's, lack these names.
 TCP_USER_TIMEOUT, TCP_NOTSENT_LOWAT = 18, 25
 MIN_RTT = slice(148, 152)  # of struct tcp_info, in microseconds
-OPTIONS = (
+# A heartbeat has to wait for whatever the kernel holds unsent.
+SEND_LIMITS = (
     (socket.SOL_SOCKET, socket.SO_SNDBUF, SEND_BUFFER_BYTES),
+    (socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, PIECE_BYTES),
+)
+OPTIONS = (
+    *SEND_LIMITS,
     (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
     (socket.IPPROTO_TCP, TCP_USER_TIMEOUT, int(DEAD_S * 1000)),
-    # A heartbeat has to wait for whatever the kernel holds unsent.
-    (socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, PIECE_BYTES),
     # A tunnel, or a switch without jumbo frames, may silently drop large packets. So
     # segments are as small as QUIC's.
     (socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1200),
@@ -81,8 +89,8 @@ class LinkOwner(Protocol):
     def on_peer(self, link: Link) -> None:
         """The other end has authenticated, and the link is encrypted."""
 
-    def on_frame(self, link: Link, kind: str, fields: Fields) -> None:
-        """A frame has arrived."""
+    def on_frame(self, link: Link, kind: str, fields: Fields) -> object:
+        """A frame has arrived. This may return NO_NEWS."""
 
     def on_ended(self, link: Link) -> None:
         """The link or the dial has ended. This is called once."""
@@ -143,7 +151,8 @@ class Link:
         self._is_leaving = False
         self._waiting: deque[tuple[str, bytes]] = deque()
         self._waiting_bytes = 0
-        self._wire = bytearray()  # sealed, so it must leave in this order
+        self._wire = b""  # sealed, so it must leave in this order
+        self._wake_bytes = 1  # The socket counts as readable once it has so many.
         proof_s = DIAL_S if self.is_dialled else HANDSHAKE_S
         self._expect_within(DEAD_S if codec.peer else proof_s)
         sock.setblocking(False)
@@ -214,6 +223,8 @@ class Link:
         elif kind == "BYE":
             self._is_leaving = True
             self.flush()
+        elif kind in ("DATA", "MORE"):  # A stream moves without turns of the loop.
+            self.flush()
 
     def _has_pieces_of(self, fields: Fields) -> bool:
         """Return whether data of a frame's stream is still waiting here."""
@@ -226,7 +237,7 @@ class Link:
         """Say that we are leaving, and close once that is sent."""
         self.send("BYE", {"why": "closing"})
 
-    def flush(self) -> None:
+    def flush(self, is_writable: bool = False) -> None:
         """Send as much as the kernel takes now; the loop sends the rest later."""
         if self.ended is not None:
             return
@@ -237,19 +248,36 @@ class Link:
             self._waiting_bytes -= len(payload)
             self._wire += self.codec.seal(kind, payload)
         pieces = self._early or self.bulk
-        if pieces and not (self._wire or self._is_leaving):
+        if pieces and is_writable and not (self._wire or self._is_leaving):
             kind, fields = pieces.popleft()
-            self._wire += self.codec.seal(kind, encode(fields))
+            head = encode({**fields, "body": b""})
+            self._wire = self.codec.seal(kind, head, fields["body"])
         # An error does not end the link here, because a BYE may be waiting to be read.
         with suppress(OSError):
-            del self._wire[: self._sock.send(self._wire)]
+            is_long = is_writable and len(self._wire) > SEND_BUFFER_BYTES // 2
+            send = self._send_beyond_limits if is_long else self._sock.send
+            self._wire = self._wire[send(self._wire) :]
         if self._is_leaving and not self.owes:
             self.close()
         else:
             self.watch()
 
+    def _send_beyond_limits(self, data: bytes) -> int:
+        """Hand the kernel a long frame at once, since waking up costs more than bytes.
+
+        Nothing could overtake the frame anyway. The socket is writable again only when
+        it is within its limits.
+        """
+        for level, option, limit in SEND_LIMITS:
+            self._sock.setsockopt(level, option, limit + len(data))
+        try:
+            return self._sock.send(data)
+        finally:
+            for usual in SEND_LIMITS:
+                self._sock.setsockopt(*usual)
+
     def _on_writable(self) -> object:
-        self.flush()
+        self.flush(is_writable=True)
         return NO_NEWS if self.ended is None else None
 
     def watch(self) -> None:
@@ -262,13 +290,14 @@ class Link:
     # --- receiving --------------------------------------------------------------------
 
     def on_readable(self) -> object:
-        """Handle the bytes that have arrived. Most are only a part of a long frame."""
+        """Handle the bytes that have arrived."""
         was_proved = self.codec.peer is not None
         try:
             data = self._sock.recv(READ_BYTES if was_proved else self.codec.needs)
             if not data:
                 raise Closed(LinkEnd.EOF)
             frames = self.codec.feed(data)
+            self._await_rest_of_frame()
         except BlockingIOError:
             return NO_NEWS
         except OSError as error:
@@ -278,12 +307,18 @@ class Link:
                 self.flush()
             self.close(closed.end)
         else:
-            if not self.node:
-                self._continue_handshake(was_proved)
-            elif not frames:
-                return NO_NEWS
+            if self.node:
+                return self._deliver(frames)
+            self._continue_handshake(was_proved)
             self._deliver(frames)
         return None
+
+    def _await_rest_of_frame(self) -> None:
+        """Sleep until a long frame is complete, and not only until its next packet."""
+        size = min(max(self.codec.lacking, 1), WAKE_BYTES_MAX)
+        if size != self._wake_bytes:
+            self._wake_bytes = size
+            self._sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
 
     def _continue_handshake(self, was_proved: bool) -> None:
         self.flush()
@@ -297,7 +332,8 @@ class Link:
             self._expect_within(DEAD_S)
             self._owner.on_peer(self)
 
-    def _deliver(self, frames: list[Frame]) -> None:
+    def _deliver(self, frames: list[Frame]) -> object:
+        results = []
         if frames and self.ended is None and not self._is_leaving:
             self._expect_within(DEAD_S)
         for kind, fields in frames:
@@ -305,8 +341,9 @@ class Link:
                 is_stopping = fields.get("why") == "stopping"
                 self.close(LinkEnd.STOPPING if is_stopping else LinkEnd.CLOSED)
             elif self.ended is None and not self._is_leaving:
-                self._owner.on_frame(self, kind, fields)
+                results.append(self._owner.on_frame(self, kind, fields))
                 self._loop.end_step()
+        return news_in(results) if self.ended is None else None
 
     # --- the end ----------------------------------------------------------------------
 

@@ -41,7 +41,7 @@ _LINKED = ("comrade", "ghost", "node.relay", "roles.pilot", "commands.borrow.bor
 _HEAP = {
     "MALLOC_ARENA_MAX": "1",
     "MALLOC_MMAP_THRESHOLD_": "1100000",
-    "MALLOC_TRIM_THRESHOLD_": "1200000",
+    "MALLOC_TRIM_THRESHOLD_": "3300000",
 }
 
 _PROGRAM = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))

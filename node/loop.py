@@ -37,8 +37,8 @@ STOP_S = 1.9  # a node exits within 2 s of a signal
 CLOSE_S = 0.5  # a hanging disk delays the exit by no more than this
 CLOCK_BOOTTIME = 7  # Pythons built for old systems, such as conda's, lack the name
 
-# A descriptor's function returns this if it has changed nothing that `tick` looks at,
-# and has set no timer. The loop then goes on waiting.
+# A function for a descriptor or for `call_soon` returns this if it has changed nothing
+# that `tick` looks at, and has set no timer. The loop then goes on waiting.
 NO_NEWS = object()
 
 T = TypeVar("T")
@@ -49,6 +49,11 @@ Then = Callable[..., object]  # is called with a result and None, or None and an
 def clock() -> float:
     """Return the seconds since boot, including time spent suspended (D4)."""
     return time.clock_gettime(CLOCK_BOOTTIME)
+
+
+def news_in(results: list[object]) -> object:
+    """Return NO_NEWS if some functions have all returned that."""
+    return NO_NEWS if all(each is NO_NEWS for each in results) else None
 
 
 class Thread:
@@ -254,7 +259,6 @@ class Loop:
         for number in numbers:
             signal.signal(number, lambda number, frame: self._soon.put(function))
 
-    def _call_pending(self) -> None:
+    def _call_pending(self) -> object:
         self._wake_in.recv(4096)
-        for _ in range(self._soon.qsize()):
-            self.call(self._soon.get())
+        return news_in([self.call(self._soon.get()) for _ in range(self._soon.qsize())])

@@ -99,7 +99,7 @@ class GhostListener(Protocol):
 class RelayHost(Protocol):
     """The comrade that has this relay."""
 
-    def take(self, peer: str, kind: str, fields: net.Fields) -> None:
+    def take(self, peer: str, kind: str, fields: net.Fields) -> object:
         """Handle a frame from a ghost."""
 
     def on_ghost_link(self, peer: str) -> None:

@@ -133,15 +133,16 @@ def encode(fields: Fields, most: float = FRAME_BYTES_MAX) -> bytes:
     return payload
 
 
-def decode(payload: bytes) -> Fields:
+def decode(data: bytes | bytearray, start: int = 0, end: int | None = None) -> Fields:
     """Return the fields of an authenticated payload, or raise Closed."""
-    text, has_body, body = payload.partition(b"\0")
+    body_at = data.find(b"\0", start, end) + 1
+    text = data[start : body_at - 1 if body_at else end]
     try:
         fields = {**_from_json(text.decode("ascii"))}
     except (RecursionError, TypeError, ValueError):
         raise Closed(LinkEnd.CLOSED) from None
-    if has_body:
-        fields["body"] = body
+    if body_at:
+        fields["body"] = bytes(memoryview(data)[body_at:end])
     return fields
 
 
@@ -193,6 +194,14 @@ class Codec:
     def needs(self) -> int:
         """How many bytes may be read from a stranger; later ones belong to TLS."""
         return self._expected - len(self._received)
+
+    @property
+    def lacking(self) -> int:
+        """How many more bytes the frame that has begun takes at least."""
+        if self.session is None or len(self._received) < HEAD.size:
+            return 0
+        size: int = HEAD.size + HEAD.unpack_from(self._received)[0]
+        return self.session.lacking(size - len(self._received))
 
     def feed(self, data: bytes) -> list[Frame]:
         """Take bytes, at most `needs` from a stranger; return the completed frames.
@@ -287,11 +296,14 @@ class Codec:
             self.out += self.session.take_flights()
         self.is_up = self.session.is_up
 
-    def seal(self, kind: str, payload: bytes) -> bytes:
-        """Return the bytes of the next frame. Frames must be sent in this order."""
+    def seal(self, kind: str, payload: bytes, rest: bytes = b"") -> bytes:
+        """Return the bytes of the next frame. Frames must be sent in this order.
+
+        `rest` continues the payload, which saves joining the two.
+        """
         assert self.session is not None and self.is_up
-        head = HEAD.pack(len(payload), KINDS.index(kind))
-        return self.session.encrypt(head + payload)
+        head = HEAD.pack(len(payload) + len(rest), KINDS.index(kind))
+        return self.session.encrypt(head + payload, rest)
 
     def _frames(self) -> list[Frame]:
         """Remove the complete frames from what was received, and return them."""
@@ -305,8 +317,7 @@ class Codec:
             end = start + HEAD.size + size
             if len(data) < end:
                 break
-            payload = bytes(memoryview(data)[start + HEAD.size : end])
-            frames.append((KINDS[number], decode(payload)))
+            frames.append((KINDS[number], decode(data, start + HEAD.size, end)))
             start = end
         del data[:start]
         return frames

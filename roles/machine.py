@@ -310,12 +310,12 @@ class Machine(Generic[CoreT]):
         if peer in self._links:
             self._links[peer].send(kind, fields)
 
-    def take(self, peer: str, kind: str, fields: net.Fields) -> None:
+    def take(self, peer: str, kind: str, fields: net.Fields) -> object:
         """Handle a frame from a peer. A malformed one ends the link."""
         try:
             if kind in wire.STREAMS:
-                self.streams.on_frame(peer, kind, fields)
-            elif kind == "COOKIE":
+                return self.streams.on_frame(peer, kind, fields)
+            if kind == "COOKIE":
                 self.keyring.on_frame(peer, fields)
             elif kind == "OUTPUT":
                 outputs = {self.store.keep_output(o): o for o in outputs_in(fields)}
@@ -326,6 +326,7 @@ class Machine(Generic[CoreT]):
         except (AttributeError, KeyError, TypeError, ValueError) as error:
             self.log.write(f"{kind} of {peer}: {error!r}")
             self.core.close(peer, "bad frame")
+        return None
 
     def health(self) -> dict[str, object]:
         """Return this node's report for leoronic_doctor."""

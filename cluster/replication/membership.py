@@ -43,7 +43,7 @@ GONE_SILENT_S = 14.5  # after its link ended (net.DEAD_S): 20 s in all, with gos
 MISSING_S = 3600.0  # a lost node is listed this long
 MISSED_MAX = 500  # lost nodes that are listed; ghosts may come and go all the time
 DEAD_MAX, DEAD_TOLD = 10000, 200  # dead processes that are remembered, and gossiped
-FASTER = 2.0  # a comrade that is this much faster than the leader takes its place
+FASTER = 1.5  # a comrade that is this much faster than the leader takes its place
 
 NO_FACTS = cast(Facts, {})  # of a node that is unknown; it is false, and has no fields
 

@@ -90,7 +90,7 @@ class LinkListener(Protocol):
 class DiscoveryHost(Protocol):
     """The comrade that has these links."""
 
-    def take(self, peer: str, kind: str, fields: net.Fields) -> None:
+    def take(self, peer: str, kind: str, fields: net.Fields) -> object:
         """Handle a frame from another comrade."""
 
     def on_ghost(self, link: net.Link) -> None:
@@ -288,7 +288,7 @@ class Links:
         if link in self._trials:
             self._trials.pop(link).resolve(link)
 
-    def on_frame(self, link: net.Link, kind: str, fields: net.Fields) -> None:
+    def on_frame(self, link: net.Link, kind: str, fields: net.Fields) -> object:
         """Pass a frame on. On an accepted link, the first one puts it in use."""
         old = self.links.get(link.node)
         if old is not None and old is not link:
@@ -300,11 +300,12 @@ class Links:
                 old.flush()
             if is_race_won or old.writer != link.writer:
                 link.bye()
-                return
+                return None
             old.close()
         if old is not link:
             self._use(link)
-        self._owner.take(link.node, kind, fields)
+        news = self._owner.take(link.node, kind, fields)
+        return news if old is link else None
 
     def _use(self, link: net.Link) -> None:
         self.links[link.node] = link

@@ -17,7 +17,7 @@ window starts at one small piece and doubles whenever all of it is read within Q
 and pieces grow with it. A slow link anywhere on the way therefore still carries
 heartbeats between two pieces. The next stream to the same node starts with the window
 that the last one reached. A thread that moves a file waits for the stream as it does
-for its disk, through `pieces` and `send`.
+for its disk, through `pieces` and `send`. Its pieces cost no turn of the event loop.
 
 Speed: the time until a burst of bytes has been read shows that the link is at least so
 fast. The best recent figure counts, since a busy node or a shared link only lowers it.
@@ -40,13 +40,14 @@ from node import wire
 from node.errors import words
 from node.futures import NEVER, LoopFuture, from_callback, spawn
 from node.links.services import ServiceName
-from node.loop import Loop, clock
+from node.loop import NO_NEWS, Loop, clock
 from records.compat import NamedTuple, Protocol
 
 PIECE_BYTES = 16 << 10  # 2 s at 64 kbit/s: a silence that makes no node suspect
-PIECE_BYTES_MAX = 256 << 10  # on a link that has shown 20 Mbit/s
+PIECE_BYTES_MAX = 257 << 10  # a quarter of a block, on a link that has shown 20 Mbit/s
 AHEAD_BYTES = 1 << 20  # of small pieces, gathered for one trip to the event loop
-WINDOW_BYTES_MAX = 4 << 20  # fills 1 Gbit/s even if a busy node answers after 30 ms
+# This fills 1 Gbit/s even if a busy node answers after 30 ms.
+WINDOW_BYTES_MAX = 16 * PIECE_BYTES_MAX
 QUICK_S = 0.2  # a window that was read in less time grows
 WINDOW_MEMORY_S = 10.0  # how long a window that was reached is trusted
 # A smaller and quicker burst may have fitted a buffer, and says nothing about the link.
@@ -131,7 +132,6 @@ class Stream:
         self.error: str | None = None
         self.patience = patience
         self.out = memoryview(b"")  # written, and waiting for the window
-        self.window_max = WINDOW_BYTES_MAX
         # Called with the number of bytes that the other end has newly read.
         self.on_progress: Callable[[int], object] = lambda size: None
         self._streams = streams
@@ -144,6 +144,7 @@ class Stream:
         self._received = self._sent = self._acknowledged = 0  # bytes
         self._is_open = True
         self._is_ending = False  # END follows `out`
+        self._by_thread: set[str] = set()  # the kinds of frames that only wake a thread
         self._window = streams.first_window(to)
         self._full: ByteMark | None = None  # what had been sent when the window filled
         self._burst: Burst | None = None  # the one that is being timed
@@ -188,9 +189,14 @@ class Stream:
 
     def pieces(self) -> Iterator[bytes]:
         """In a thread: yield what arrives; raise OSError if the stream breaks."""
-        yield from iter(partial(self._loop.wait, self.read_to), b"")
+        yield from iter(partial(self._loop.wait, self._read_for_thread), b"")
         if self.error:
             raise OSError(self.error)
+
+    def _read_for_thread(self, then: Callable[[bytes], object]) -> object:
+        self._by_thread.add("DATA")
+        self.read_to(then)
+        return NO_NEWS
 
     # --- writing ----------------------------------------------------------------------
 
@@ -208,8 +214,10 @@ class Stream:
                 break
         self._loop.call_soon(self.end)
 
-    def _write_from_thread(self, data: bytes, then: Callable[[None], object]) -> None:
+    def _write_from_thread(self, data: bytes, then: Callable[[None], object]) -> object:
+        self._by_thread.add("MORE")
         self.write(data, partial(then, None))
+        return NO_NEWS
 
     def wait_until_read(self, total: int) -> None:
         """In a thread: wait until so many of the bytes that were written are read."""
@@ -219,6 +227,7 @@ class Stream:
     def end(self, data: bytes = b"") -> None:
         """Send the last bytes."""
         self._is_ending = True
+        self._by_thread.discard("MORE")
         self.write(data)
 
     def close(self, error: str = CUT) -> None:
@@ -233,7 +242,7 @@ class Stream:
         """Send the first frame."""
         self._send_frame("OPEN", verb=str(service), args=args)
 
-    def on_frame(self, kind: str, fields: Fields) -> None:
+    def on_frame(self, kind: str, fields: Fields) -> object:
         """Handle a frame from the other end."""
         self._heard_at = clock()
         if kind == "MORE":
@@ -244,6 +253,7 @@ class Stream:
             self.close(GAP)
         else:
             self._on_data(fields["body"], is_last=kind == "END")
+        return NO_NEWS if kind in self._by_thread and self._is_open else None
 
     def _on_acknowledged(self, total: int) -> None:
         self.on_progress(total - self._acknowledged)
@@ -284,13 +294,13 @@ class Stream:
 
     def _flush(self) -> None:
         """Send as much of `out` as the window allows."""
-        window = min(self._window, self.window_max)
+        window = self._window
         size = min(max(window // 4, PIECE_BYTES), PIECE_BYTES_MAX)
         start = self._sent
         began = clock()
         while self._is_open and (self.out or self._is_ending):
             if self._sent >= self._acknowledged + window:
-                if self._full is None and window == self._window:
+                if self._full is None:
                     self._full = ByteMark(self._sent, clock())
                 break
             body = bytes(self.out[:size])
@@ -392,7 +402,7 @@ class Streams:
         except (OSError, wire.Closed):
             return {}
 
-    def on_frame(self, peer: str, kind: str, fields: Fields) -> None:
+    def on_frame(self, peer: str, kind: str, fields: Fields) -> object:
         """Handle or forward a frame from a peer, or from this node ('').
 
         A malformed frame raises KeyError, TypeError or ValueError.
@@ -401,15 +411,16 @@ class Streams:
         if way == "" and peer == "":
             self.loop.call_soon(partial(self._handle, kind, fields))
         elif way == "":
-            self._handle(kind, fields)
+            return self._handle(kind, fields)
         elif way is not None and way != peer:
             self._router.send(way, kind, fields)
         elif kind != "END":
             back = {"to": fields["by"], "by": fields["to"], "n": -fields["n"], "at": 0}
             error = UNREACHABLE if kind == "OPEN" else CUT
             self.on_frame("", "END", dict(back, error=error, body=b""))
+        return None
 
-    def _handle(self, kind: str, fields: Fields) -> None:
+    def _handle(self, kind: str, fields: Fields) -> object:
         sender = fields["by"]
         number = -fields["n"]
         if kind == "OPEN":
@@ -417,7 +428,8 @@ class Streams:
             self.ends[sender, number] = stream
             spawn(self._serve(stream, fields["verb"], fields["args"]))
         elif (sender, number) in self.ends:
-            self.ends[sender, number].on_frame(kind, fields)
+            return self.ends[sender, number].on_frame(kind, fields)
+        return None
 
     async def _serve(self, stream: Stream, service: ServiceName, args: Fields) -> None:
         try:

@@ -36,6 +36,7 @@ RECORD_HEAD = struct.Struct("!3sH")  # type and version, and the length
 ENCRYPTED = b"\x17\x03\x03"  # the type and version of every encrypted record
 PLAIN_BYTES_MAX = 16 << 10  # in one record
 RECORD_BYTES_MAX = PLAIN_BYTES_MAX + 256  # RFC 8446, section 5.2
+RECORD_EXTRA_BYTES = RECORD_HEAD.size + 17  # with its inner type and its tag
 CONTEXTS_KEPT = 16  # a client's and a server's for each cookie that a node accepts
 X509_V_FLAG_NO_CHECK_TIME = 1 << 21  # The module ssl lacks the name.
 
@@ -92,10 +93,16 @@ class TlsSession:
         self._flights = b""
         return flights
 
-    def encrypt(self, plain: bytes) -> bytes:
+    def encrypt(self, *parts: bytes) -> bytes:
         """Return the records for some bytes. They must be sent in this order."""
-        self.tls.write(plain)
+        for plain in filter(None, parts):
+            self.tls.write(plain)
         return self._output.read()
+
+    def lacking(self, plain_bytes: int) -> int:
+        """Return how much must arrive at least, for so many more plain bytes."""
+        records = -(-plain_bytes // PLAIN_BYTES_MAX)
+        return plain_bytes + records * RECORD_EXTRA_BYTES - len(self._rest)
 
     def decrypt(self, data: bytes, plain: bytearray) -> None:
         """Take received bytes, and append what they mean to `plain`.

@@ -18,7 +18,7 @@ from node.transfer.blocks import WRONG_BYTES, Block, BlockReader
 from node.transfer.packed_copies import PackedCopy
 
 YIELD_S = 0.5  # a spare copy's pause after each piece, while other transfers run
-SPARE_WINDOW_BYTES = 256 << 10  # which then leaves it 4% of 100 Mbit/s
+YIELD_BYTES = 256 << 10  # of such a piece, which leaves it 4% of 100 Mbit/s
 
 ABANDONED = "it is no longer needed"
 FAILED = "its own download failed"
@@ -27,13 +27,19 @@ FAILED = "its own download failed"
 def yielding(pieces: Iterator[bytes], is_busy: Callable[[], bool]) -> Iterator[bytes]:
     """Yield the pieces of a spare copy, slowly while more urgent transfers run.
 
-    It never stops completely, so that the other end does not give up.
+    It never stops completely, so that the other end does not give up. An empty piece
+    comes before each pause.
     """
     for piece in pieces:
-        yield piece
-        resume_at = time.monotonic() + YIELD_S
-        while piece and is_busy() and time.monotonic() < resume_at:
-            time.sleep(YIELD_S / 25)
+        at = 0
+        while at < len(piece) and is_busy():
+            yield piece[at : at + YIELD_BYTES]
+            yield b""
+            at += YIELD_BYTES
+            resume_at = time.monotonic() + YIELD_S
+            while is_busy() and time.monotonic() < resume_at:
+                time.sleep(YIELD_S / 10)
+        yield piece[at:]
 
 
 class Download:

@@ -1,7 +1,8 @@
-"""Compressing blocks where that makes them arrive sooner. All of it is for threads.
+"""Compressing blocks where the link is the limit. All of it is for threads.
 
 A sample of each block shows how much it would shrink, and how fast this processor
-compresses it. The stream knows how fast its link has been.
+compresses it. The stream knows how fast its link has been. Tasks want the processor
+too, so a block is compressed only if that takes less time than it saves the link.
 """
 
 from __future__ import annotations
@@ -17,7 +18,8 @@ LEVEL = 1  # on text, level 6 takes four times as long to save another quarter
 SLICES, SLICE_BYTES = 4, 2 << 10  # of a sample
 BYTES_MIN = 1 << 10  # less fits one packet anyway
 SHARE_MAX = 0.9  # of its size; what shrinks less is not worth the receiver's time
-MARGIN = 1.25  # how much faster than the link the processor must be
+MARGIN = 1.25  # of the time saved, over the time spent
+SKIPPED_MAX = 7  # blocks that get no sample, after several that stayed plain
 FAST_BYTES_S = 30e6  # a link that is faster than this outruns an old disk anyway
 LEAD_BYTES = 8 << 20  # of the content; the receiver stores so much in well under 1 s
 
@@ -36,14 +38,15 @@ def packed_share(sample: bytes) -> float:
 
 
 def packed(block: Block, link_bytes_s: float) -> Block:
-    """Return a block, compressed if it is plain and will then arrive sooner."""
+    """Return a block, compressed if it is plain and that is worth the time."""
     data = block.data
     if block.kind != PLAIN or block.size < BYTES_MIN or link_bytes_s > FAST_BYTES_S:
         return block
     sample = sample_of(lambda length, at: data[at : at + length], len(data))
     began = time.thread_time()
     share = packed_share(sample)
-    if share == 1 or MARGIN * (time.thread_time() - began) > len(sample) / link_bytes_s:
+    saved_s = (1 - share) * len(sample) / link_bytes_s
+    if MARGIN * (time.thread_time() - began) >= saved_s:
         return block
     data = zlib.compress(data, LEVEL)
     return Block(DEFLATED, block.size, data) if len(data) < block.size else block
@@ -62,6 +65,8 @@ class Upload:
         self._stream = stream
         self._content_bytes = self._wire_bytes = 0  # so far
         self._reported_bytes = 0  # of the content
+        self._plain = 0  # samples in a row whose blocks stayed plain
+        self._skipped = 0  # blocks since the last sample
 
     def content_bytes(self, wire_bytes: int) -> int:
         """Return about how much of the content the next bytes of the stream stand for.
@@ -72,6 +77,17 @@ class Upload:
         size = min(estimate, self._content_bytes - self._reported_bytes)
         self._reported_bytes += size
         return size
+
+    def _packed(self, block: Block) -> Block:
+        if block.kind != PLAIN or block.size < BYTES_MIN:
+            return block
+        if self._skipped < min(self._plain - 1, SKIPPED_MAX):
+            self._skipped += 1
+            return block
+        block = packed(block, self._stream.link_bytes_s)
+        self._skipped = 0
+        self._plain = self._plain + 1 if block.kind == PLAIN else 0
+        return block
 
     def pieces(self, blocks: Iterator[Block]) -> Iterator[bytes]:
         """Yield the pieces for `Stream.send`.
@@ -84,7 +100,7 @@ class Upload:
         marked_content = 0
         marked_wire = 0
         for block in blocks:
-            piece = packed(block, stream.link_bytes_s).encoded()
+            piece = self._packed(block).encoded()
             self._content_bytes += block.size
             self._wire_bytes += len(piece)
             yield piece

@@ -24,7 +24,7 @@ from node.links.streams import Stream, Streams
 from node.loop import Loop, Thread
 from node.store import Store
 from node.transfer.blocks import Block, plain
-from node.transfer.downloads import SPARE_WINDOW_BYTES, Download, open_base, yielding
+from node.transfer.downloads import Download, open_base, yielding
 from node.transfer.packed_copies import PackedCopy
 from node.transfer.packing import Upload, pack_all
 from records.compat import NamedTuple
@@ -112,8 +112,7 @@ class ContentServer:
             pieces = (block.data for block in blocks)
             stream.on_progress = partial(self.on_sent, digest)
         if is_spare:
-            stream.window_max = SPARE_WINDOW_BYTES
-            pieces = yielding(_smaller(pieces), lambda: self._urgent > 0)
+            pieces = yielding(pieces, lambda: self._urgent > 0)
         self._urgent += not is_spare
         try:
             await self._loop.in_thread(stream.send, pieces)
@@ -205,14 +204,6 @@ class ContentServer:
 def _check(digest: str) -> None:
     if not DIGEST.fullmatch(digest):
         raise ValueError("that is not a digest")
-
-
-def _smaller(pieces: Iterator[bytes]) -> Iterator[bytes]:
-    """Cut pieces to the window of a spare copy, and have each one sent at once."""
-    for piece in pieces:
-        for start in range(0, len(piece), SPARE_WINDOW_BYTES):
-            yield piece[start : start + SPARE_WINDOW_BYTES]
-            yield b""
 
 
 async def piece_of(found: bytes | str, at: int, thread: Thread) -> Fields:

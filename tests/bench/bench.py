@@ -29,6 +29,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 from tests.bench import (
     builds,
+    byte_costs,
     classroom,
     growth,
     laptop,
@@ -551,6 +552,7 @@ ON_BARE_MACHINES = {
     "library": library.measure,
     "last_task": last_task.measure,
     "builds": builds.measure,
+    "byte_costs": byte_costs.measure,
     "classroom": classroom.measure,
     "pieces": pieces.measure,
     "real_jobs": real_jobs.measure,
