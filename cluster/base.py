@@ -145,6 +145,7 @@ class Node:
         self._turn()
         if self.executor.is_stopping and not self.executor.mine:
             self._finish_stopping()
+        self.replicas.end_turn()
         effects = self._effects
         self._effects = []
         return effects, self.next_at
@@ -171,6 +172,7 @@ class Node:
 
     def send(self, peer: str, kind: str, fields: Mapping[str, object]) -> None:
         """Send a frame with the effects of this turn."""
+        self.replicas.addressed.add(peer)
         self.emit(Send(peer, kind, dict(fields)))
 
     def close(self, peer: str, why: str) -> None:

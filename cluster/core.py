@@ -40,7 +40,7 @@ from cluster.contents.inheritance import Inheritance, parents_of
 from cluster.contents.traces import Trace
 from cluster.contents.unbounded import UnboundedContents
 from cluster.effects import Abandon, Acked, OnAcked, Want
-from cluster.frames import Fields, Order, first_facts, parse_order
+from cluster.frames import Fields, Order, Presence, clipped, first_facts, parse_order
 from cluster.replication.acknowledging import Acknowledger, AddProgress
 from cluster.replication.adding import Adder, IdConflict
 from cluster.replication.membership import Membership
@@ -78,6 +78,8 @@ class Core(Node):
         self.members = Membership(facts, self)
         self.replicas.hears = self.members.hears
         self.replicas.need_of = self._need_of
+        self.replicas.is_routine = self._is_routine
+        self.reports.may_wait = self._reports_that_wait
         self.replicas.is_durable = self.members.is_durable
         self.replicas.stores_in_memory = not self.members.is_durable(me.node_id)
         self.scheduler = Scheduler(queue, search, inventory)
@@ -96,6 +98,7 @@ class Core(Node):
             queue, self.chains, self._local_node, self.executor.mine, self
         )
         self.readers = Readers(queue)
+        self.attended: list[str] = []  # for the offer; a name for each waiting call
         self.unbounded = UnboundedContents()
         self.placement = Placement(self.scheduler, self._dispatch, self)
         self._clairvoyance = Clairvoyance(self, self.members, self.scheduler)
@@ -275,6 +278,7 @@ class Core(Node):
         self.lookups.want(self.scheduler.requirements, bool(self.scheduler.ready))
         members = self.members
         self.executor.offer["securing"] = self.acknowledger.is_waiting
+        self.executor.offer["attended"] = clipped(self.attended)
         members.tell(**self.executor.offer)
         if self._version == members.version:
             return
@@ -397,6 +401,30 @@ class Core(Node):
         return (
             SendUrgency.LATER if self._is_bystander(peer, record) else SendUrgency.SOON
         )
+
+    def _is_busy(self) -> bool:
+        """Return whether tasks are taking turns, so that frames are worth saving."""
+        is_working = self.queue.counts[State.RUNNING] > 0 and self.scheduler.ready
+        return is_working and not self.executor.offer["draining"]
+
+    def _is_routine(self, key: str) -> bool:
+        """Return whether nothing here waits until a peer has confirmed a change."""
+        record = self.queue.records.live.get(key)
+        if record is not None:
+            workers = {record.runs[run_key].worker for run_key in record.living()}
+            is_awaited = self.me.writer in workers and not self.executor.is_routine(
+                record
+            )
+            if is_awaited or self.ghosts or not record.runs:
+                return False
+        return self._is_busy()
+
+    def _reports_that_wait(self, peer: str) -> set[Presence]:
+        """Only the leader and an add that waits need to hear of an arrival at once."""
+        if not self._is_busy() or self.members.facts_of(peer).get("securing", True):
+            return set()
+        is_leader = peer == self.members.facts["ballot"].leader
+        return {Presence.COMING} if is_leader else {Presence.COMING, Presence.HERE}
 
     def _first_peer(self) -> str:
         keepers = self.replicas.keepers()

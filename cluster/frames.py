@@ -185,6 +185,7 @@ class Offer(TypedDict):
     waits: Mapping[str, float]
     resting: Sequence[str]  # runs of its own tasks that hardly use the processor
     securing: bool  # an add waits there until its inputs have a second copy
+    attended: Sequence[str]  # names of jobs whose users stay; see precautions.py
     processor: Processor
     round_trip: float  # in seconds, to its nearest peer
     rates: Mapping[str, float]  # bytes a second that it has sent to some nodes, by id
@@ -229,6 +230,7 @@ def parse_offer(value: object) -> Offer:
         waits=field(fields, "waits", _dict_of(real)),
         resting=field(fields, "resting", _ids),
         securing=field(fields, "securing", flag),
+        attended=field(fields, "attended", _texts),
         processor=field(fields, "processor", _processor),
         round_trip=field(fields, "round_trip", real),
         rates=field(fields, "rates", _dict_of(_measure)),

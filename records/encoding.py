@@ -135,6 +135,7 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "caller": shared(text_to(1000)),
     "trace": _content,
     "safety": flag,
+    "budget": NUMBER,
     "traced": _content,
     "generation": NUMBER,
     "waited": real,

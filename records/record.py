@@ -157,6 +157,7 @@ class Detail(TypedDict, total=False):
     caller: str  # the node id of the submitter, if it was connected
     trace: Content  # the job's trace at the time of the grant
     safety: bool  # the job should be prepared for its caller's absence
+    budget: int  # ... but only if a trace takes at most so many bytes of programs
     traced: Content  # the trace that was made after this run
     generation: int  # of that trace: 1 for the job's first
     waited: float  # seconds of `took` in which it waited for the caller's files

@@ -77,9 +77,10 @@ class ComradeJobAnswers(_Announcer):
         """Return whether a content is an input of an unfinished task."""
         return digest in self._scheduler.inputs.users
 
-    def needs_safety(self, record: Record) -> bool:
-        """Return whether it is worth a trace by now."""
-        return self._scheduler.needs_safety(record, self._node.now)
+    def trace_bytes(self, record: Record) -> float:
+        """Return how much its trace may fetch by now."""
+        worker = self._scheduler.workers[self._node.me.writer]
+        return self._scheduler.precautions.trace_bytes(record, worker, self._node.now)
 
     def trace_of(self, record: Record, latest: Content | None) -> Content | None:
         """Return its trace."""
@@ -111,9 +112,9 @@ class GhostJobAnswers(_Announcer):
         """Return True, since a ghost knows only its own runs."""
         return True
 
-    def needs_safety(self, record: Record) -> bool:
-        """Return False, since only grants say so."""
-        return False
+    def trace_bytes(self, record: Record) -> float:
+        """Return 0, since only grants tell a ghost."""
+        return 0
 
     def trace_of(self, record: Record, latest: Content | None) -> Content | None:
         """Return the latest trace that was granted or made here."""

@@ -8,10 +8,10 @@ link, or a new route around a broken one, makes up for whatever was lost.
 from __future__ import annotations
 
 from itertools import islice
-from typing import Iterable, Mapping
+from typing import Callable, Iterable, Mapping
 
 from cluster.contents.inventory import Inventory
-from cluster.frames import Fields, Holding, parse_holds, parse_number
+from cluster.frames import Fields, Holding, Presence, parse_holds, parse_number
 from cluster.owner import Owner
 from cluster.replication.replication import Replication
 
@@ -29,8 +29,10 @@ class HoldingReports:
         self._replicas = replicas
         self._owner = owner
         self._unsent: dict[str, dict[str, dict[str, None]]] = {}  # peer, writer, digest
-        # The peers and writers with unsent holdings.
-        self._behind: dict[tuple[str, str], None] = {}
+        # The peers and writers with unsent holdings -> the kinds of those.
+        self._behind: dict[tuple[str, str], set[Presence]] = {}
+        # A comrade replaces this. It returns the reports that a peer can wait for.
+        self.may_wait: Callable[[str], set[Presence]] = lambda peer: set()
         inventory.listeners.append(self._on_holding)
 
     def route(self, peer: str, writers: Iterable[str]) -> None:
@@ -44,7 +46,7 @@ class HoldingReports:
                 routed[writer] = dict.fromkeys(
                     self._inventory.by_writer.get(writer, ())
                 )
-                self._behind[peer, writer] = None
+                self._behind[peer, writer] = set(Presence)
         self._unsent[peer] = routed
 
     def on_lost(self, peer: str) -> None:
@@ -55,11 +57,14 @@ class HoldingReports:
         for peer, routed in self._unsent.items():
             if writer in routed:
                 routed[writer][digest] = None
-                self._behind[peer, writer] = None
+                self._behind.setdefault((peer, writer), set()).add(holding.presence)
 
     def flush(self) -> None:
         """Send as much as the links' windows allow."""
-        for peer, writer in list(self._behind):
+        for (peer, writer), kinds in list(self._behind.items()):
+            patient = self.may_wait(peer)
+            if kinds <= patient and peer not in self._replicas.addressed:
+                continue
             unsent = self._unsent.get(peer, {}).get(writer, {})
             known = self._inventory.by_writer.get(writer, {})
             while unsent and self._replicas.has_window(peer):
@@ -68,20 +73,20 @@ class HoldingReports:
                     del unsent[digest]
                 holdings = {d: known[d] for d in digests if d in known}
                 self._replicas.send_numbered(
-                    peer, "HOLDS", {"w": writer, "h": holdings}
+                    peer, "HOLDS", {"w": writer, "h": holdings}, may_wait=bool(patient)
                 )
             if not unsent:
                 del self._behind[peer, writer]
 
     def on_holds(self, peer: str, fields: Fields) -> None:
         """Receive holdings. A ghost may report only its own."""
-        number = parse_number(fields)
+        parse_number(fields)
         writer, holdings = parse_holds(fields)
         if self._replicas.boxes[peer].ghost not in ("", writer):
             raise ValueError("a ghost reports another node's files")
         if writer != self._writer:
             self._note_all(writer, holdings)
-        self._owner.send(peer, "GOT", {"n": number})
+        self._replicas.confirm(peer, fields)
 
     def _note_all(self, writer: str, holdings: Mapping[str, Holding]) -> None:
         for digest, holding in holdings.items():

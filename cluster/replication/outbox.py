@@ -39,6 +39,7 @@ class Outbox:
         self.sent_at = 0.0
         self.flying: dict[int, list[str]] = {}  # unanswered frames -> their tasks
         # Received.
+        self.owed = 0  # the number of a frame whose GOT has been put off
         self.came: dict[str, None] = {}  # the tasks that a ghost sent since its mark
         self.files: set[str] = set()  # the files named so far for its next mark
         self.asked: list[Mark] = []  # its marks whose files have not arrived yet

@@ -6,7 +6,8 @@ Each peer has an Outbox of the tasks that it lacks, those with live runs first. 
 WINDOW frames are unanswered. A peer that does not wait for a change gets it together
 with others (`SendUrgency`), since a frame costs it more than a record does. A *mark*
 asks whether the peer has everything before it on disk; a link keeps its order, so one
-answer covers all of that.
+answer covers all of that. What can wait goes along with the peer's next frame, which is
+a heartbeat at the latest.
 
 Where copies may differ (on a new link, or when heartbeats show another root hash), each
 side sends its 256 branch hashes, receives the leaves of those that differ (Merkle,
@@ -99,18 +100,20 @@ class Replication:
         self._disk = disk
         self._owner = owner
         self._files = files  # the digests in this node's store
-        # A comrade replaces these four with what its membership knows.
+        # A comrade replaces these five with what its membership knows.
         self.hears: Callable[[str, str], bool] = lambda peer, source: False
         self.need_of: Callable[[str, Record], SendUrgency] = lambda peer, record: (
             SendUrgency.NOW
         )
         self.is_durable: Callable[[str], bool] = lambda peer: True
+        self.is_routine: Callable[[str], bool] = lambda key: False  # No GOT is awaited.
         self.stores_in_memory = False  # this node itself
         self.boxes: dict[str, Outbox] = {}  # by peer
         self.comrades: list[Outbox] = []  # the boxes that are not ghosts'
         self.living: dict[str, float] = {}  # tasks with live runs -> since when
         self.keeping: list[PendingAck] = []
         self.source = ""  # the peer whose records are being merged
+        self.addressed: set[str] = set()  # the peers that get a frame in this turn
         self._marks = 0
         self._alone_since = -1.0
 
@@ -235,24 +238,50 @@ class Replication:
                 if self._files.issuperset(mark.files):
                     box.asked.remove(mark)
                     self._disk.sync(partial(self._answer, box, mark.n))
-            has_more = self._owner.is_due(box.quiet_until)
+            has_more = box.peer in self.addressed or self._is_due(box)
             while has_more and self.has_window(box.peer):
                 has_more = self._send_next(box)
         self._settle()
         self._disk.flush(is_alone=lambda: not self.comrades)
+
+    def _is_due(self, box: Outbox) -> bool:
+        return not (box.first or box.rest) or self._owner.is_due(box.quiet_until)
+
+    def end_turn(self) -> None:
+        """Add the answers that were put off to the frames of this turn."""
+        for box in self.comrades:
+            if box.owed and box.peer in self.addressed:
+                self._owner.send(box.peer, "GOT", {"n": box.owed})
+                box.owed = 0
+        self.addressed.clear()
+
+    def confirm(self, peer: str, fields: Fields) -> None:
+        """Answer a numbered frame. That may wait for a heartbeat if it says `later`."""
+        box = self.boxes[peer]
+        box.owed = frames.parse_number(fields)
+        if box.ghost or fields.get("later") is not True:
+            self._owner.send(peer, "GOT", {"n": box.owed})
+            box.owed = 0
 
     def has_window(self, peer: str) -> bool:
         """Return whether another numbered frame may be sent to a peer."""
         return len(self.boxes[peer].flying) < WINDOW
 
     def send_numbered(
-        self, peer: str, kind: str, fields: Fields, keys: Iterable[str] = ()
+        self,
+        peer: str,
+        kind: str,
+        fields: Fields,
+        keys: Iterable[str] = (),
+        may_wait: bool = False,
     ) -> None:
         """Send a frame that the peer answers with GOT; `keys` are the tasks in it."""
         box = self.boxes[peer]
         box.sent += 1
         box.sent_at = self._owner.now
         box.flying[box.sent] = list(keys)
+        if may_wait and not box.ghost and len(box.flying) <= WINDOW // 2:
+            fields = {**fields, "later": True}
         self._owner.send(peer, kind, {**fields, "n": box.sent})
 
     def _send_next(self, box: Outbox) -> bool:
@@ -310,7 +339,9 @@ class Replication:
         if outputs:
             self._owner.emit(Push(box.peer, outputs))
         if texts:
-            self.send_numbered(box.peer, "RECORDS", {"r": list(texts.values())}, texts)
+            fields = {"r": list(texts.values())}
+            may_wait = all(map(self.is_routine, texts))
+            self.send_numbered(box.peer, "RECORDS", fields, texts, may_wait)
         return len(entries) < count_before
 
     # --- receiving --------------------------------------------------------------------
@@ -320,7 +351,7 @@ class Replication:
         FRAMES[kind](self, self.boxes[peer], fields)
 
     def _on_records(self, box: Outbox, fields: Fields) -> None:
-        number = frames.parse_number(fields)
+        frames.parse_number(fields)
         texts = frames.parse_records(fields)
         self.source = box.peer
         try:
@@ -336,7 +367,7 @@ class Replication:
                 # Others may be as far behind as this peer.
                 for other in self._recipients(self._queue.records[key]):
                     self._put(other, key)
-        self._owner.send(box.peer, "GOT", {"n": number})
+        self.confirm(box.peer, fields)
 
     def _on_purged(self, box: Outbox, fields: Fields) -> None:
         number = frames.parse_number(fields)

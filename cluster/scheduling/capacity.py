@@ -145,6 +145,7 @@ class Worker:
         self.resting = facts["resting"]
         self.processor = facts["processor"]
         self.is_securing = facts["securing"]
+        self.attended = facts["attended"]
         self.round_trip_s = facts["round_trip"]
         self.rates = facts["rates"]
         self.stays_s = node_properties.stays_s(facts)

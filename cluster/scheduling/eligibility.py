@@ -561,14 +561,10 @@ SPEED = Rule(
     covers_group=_never,
     covers_job=True,
 )
-# Copies are ordered before a task's length is known, since no task waits for them.
-SPEED_AHEAD = SPEED._replace(
-    forbids=lambda p: p.context.is_outpaced(p, is_hopeful=True)
-)
 PROGRAMS = Rule(
     lambda p: p.context.awaits_programs(p),
     "the job's programs are not there yet",
     covers_group=_never,
     covers_job=True,
 )
-TIMING = (SPEED_AHEAD, INPUTS, PROGRAMS, SPEED)
+TIMING = (SPEED, INPUTS, PROGRAMS)

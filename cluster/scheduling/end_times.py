@@ -14,8 +14,6 @@ and its script decides which calls it gets (python/leoronic/pool/pacing.py).
 
 from __future__ import annotations
 
-from typing import Callable
-
 from cluster.frames import Presence
 from cluster.owner import NEVER
 from cluster.scheduling import move_costs
@@ -30,7 +28,14 @@ from cluster.scheduling.eligibility import (
     OPEN,
     ROOM,
 )
-from cluster.scheduling.forecast import FASTER, Forecast, JobHistory, LiveRun, RunTime
+from cluster.scheduling.forecast import (
+    FASTER,
+    Forecast,
+    JobHistory,
+    LiveRun,
+    Outlook,
+    RunTime,
+)
 from cluster.scheduling.pairing import Pairing, RuleContext, likeness_of
 from cluster.scheduling.speeds import job_of
 from conditions import ConditionKind
@@ -46,6 +51,7 @@ OVERDUE_S = 600.0  # a run may never end after this, if no task like it has fini
 # job's age if that is longer.
 REVIEW_S, REVIEW_SHARE = 0.05, 0.1
 HOLD_S = 0.25  # the longest for which a comparison is not repeated
+LOADING_S = 2.0  # in which a first task shows which programs it uses
 TIE_S = 1e-6
 YIELD_S = 1.5  # a job waits this long for idle warm workers to leave its caller's cores
 JOBS_MAX = 1000  # jobs whose waits for their callers are remembered
@@ -154,7 +160,7 @@ class EndTimes:
         usual_s = self._context.speeds.expected_s(pairing.record, pairing.worker.name)
         return self.runs[run_key].time(pairing.worker, usual_s or 0.0, pairing.now)
 
-    def _with_caller(self, record: Record, now: float) -> Forecast | None:
+    def with_caller(self, record: Record, now: float) -> Forecast | None:
         """Return the forecast, if the caller's machine could run this task itself."""
         forecast = self.forecast(record, now)
         if forecast is None:
@@ -170,12 +176,8 @@ class EndTimes:
 
     # --- holding a worker back --------------------------------------------------------
 
-    def is_outpaced(self, pairing: Pairing, is_hopeful: bool) -> bool:
-        """Return whether a job ends sooner if a worker does not start a task now.
-
-        With `is_hopeful`, tasks of unknown length are taken to be long, unless the
-        worker is slower than the caller.
-        """
+    def is_outpaced(self, pairing: Pairing) -> bool:
+        """Return whether a job ends sooner if a worker does not start a task now."""
         if len(self._context.workers) < 2:
             return False
         if self._awaits_idle_workers(pairing):
@@ -184,13 +186,9 @@ class EndTimes:
             return self._has_better_place(pairing) or self._awaits_answer(pairing)
         if _would_waste_a_copy(pairing):
             return True
-        forecast = self._with_caller(pairing.record, pairing.now)
-        if forecast is None:
-            return self._is_too_slow(pairing)
-        is_held = forecast.is_cheaper_at_home(pairing) or self._ends_last(
-            pairing, forecast, is_hopeful
-        )
-        if is_held:
+        forecast = self.with_caller(pairing.record, pairing.now)
+        is_held = self._ends_last(pairing, forecast)
+        if is_held and forecast:
             self._review_soon(forecast, pairing.now)
         return is_held
 
@@ -257,7 +255,7 @@ class EndTimes:
         """Remember that a worker was kept from a job, to skip comparing for a while."""
         record = pairing.record
         now = pairing.now
-        forecast = self._with_caller(record, now) if record.label else None
+        forecast = self.with_caller(record, now) if record.label else None
         if forecast is not None and not move_costs.is_beside(
             pairing.worker, forecast.caller
         ):
@@ -275,61 +273,68 @@ class EndTimes:
         pause_s = max(REVIEW_S, REVIEW_SHARE * (now - forecast.history.began_at))
         self.review_at = min(self.review_at, now + pause_s)
 
-    def _ends_last(
-        self, pairing: Pairing, forecast: Forecast, is_hopeful: bool
-    ) -> bool:
+    def _outlook(self, pairing: Pairing, forecast: Forecast | None) -> Outlook:
+        """Without a forecast, times are multiples of a task's unknown length."""
+        if forecast:
+            return forecast.outlook(pairing)
+        speeds = self._context.speeds
+        name = pairing.worker.name
+        if not is_movable(pairing.record):
+            return Outlook(0.0, speeds.paces(pairing.now).get(name, 1.0))
+        return Outlook(0.0, speeds.pace(name, pairing.now, speeds.own(pairing.record)))
+
+    def _ends_last(self, pairing: Pairing, forecast: Forecast | None) -> bool:
         """Return whether the others would finish the job before this task ends here."""
         context = self._context
         worker = pairing.worker
         record = pairing.record
-        is_cautious = forecast.pace(worker) > forecast.pace(forecast.caller)
-        if forecast.needs_no_margin(pairing):
-            is_cautious = False
-            is_hopeful = True
-        is_hopeful &= not is_cautious
-        end_s = forecast.move_s(pairing) + forecast.task_s(worker, is_hopeful) - TIE_S
-        end_s += forecast.repaying_s(pairing)
-        if is_cautious:
-            end_s *= CAUTION
+        end_s = sum(self._outlook(pairing, forecast))
+        others = [w for w in context.workers.values() if w.is_open and w is not worker]
         waiting = max(context.groups.waiting(record), 1)
-        if forecast.caller.is_full():
-            waiting += forecast.history.further
         most = record.needs.at_most
         allowed = most - context.groups.running(record) if most else NEVER
-        rivals = [
-            (other, forecast.task_s(other, is_hopeful))
-            for other in context.workers.values()
-            if other is not worker and other.is_open
-        ]
-        if sum([w.cores * (end_s // s) for w, s in rivals]) < min(waiting, allowed):
-            return False  # This is usual, and needs no look at the runs.
-        for other, task_s in sorted(rivals, key=lambda pair: pair[1]):
-            rival = Pairing(context, other, record, pairing.now)
-            time_s = end_s - forecast.move_s(rival) - forecast.repaying_s(rival)
-            if time_s < task_s or not self._would_take(rival, forecast, worker):
+        if end_s == NEVER:
+            return True
+        if forecast is None:
+            waiting = max(context.groups.count, 1)
+        else:
+            is_slower = forecast.pace(worker) > forecast.pace(forecast.caller)
+            end_s = end_s * (CAUTION if is_slower else 1) - TIE_S
+            waiting += forecast.history.further * forecast.caller.is_full()
+            bound = sum([w.cores * (end_s // forecast.task_s(w)) for w in others])
+            if bound < min(waiting, allowed):
+                return False  # This is usual, and needs no look at the runs.
+        for rival in (Pairing(context, w, record, pairing.now) for w in others):
+            move_s, task_s = self._outlook(rival, forecast)
+            time_s = end_s - move_s
+            is_sooner = time_s >= task_s * (1 if forecast else FASTER)
+            if not (is_sooner and rival.passes(FOR_A_RIVAL)):
                 continue
-            runs = (key for key in other.runs if key in forecast.history.runs)
-            busy_s = [
-                forecast.left_s(other, key, is_hopeful)
-                + task_s * (other.runs.length_at(key) - 1)
-                for key in runs
-            ]
+            if pairing.is_at_home and self.awaits_programs(rival):
+                continue  # It may be waiting for the caller.
             idle = min(idle_slots(rival), allowed)
-            waiting -= int(idle * (time_s // task_s))
-            waiting -= sum([int(max(time_s - each, 0) // task_s) for each in busy_s])
+            free_in_s = [0.0] * int(idle) + self._busy_s(rival, forecast, task_s)
+            waiting -= sum([int(max(time_s - s, 0) // task_s) for s in free_in_s])
             allowed -= idle
             if waiting <= 0 or allowed <= 0:
                 return True
         return False
 
-    def _would_take(self, rival: Pairing, forecast: Forecast, held: Worker) -> bool:
-        """Return whether another worker would take a task from which `held` is kept.
-
-        The caller does not wait for a rival that may be waiting for the caller.
-        """
-        if not rival.passes(FOR_A_RIVAL) or forecast.is_cheaper_at_home(rival):
-            return False
-        return not (held is forecast.caller and self.awaits_programs(rival))
+    def _busy_s(
+        self, pairing: Pairing, forecast: Forecast | None, task_s: float
+    ) -> list[float]:
+        """Return when a worker's runs of a task's job will end."""
+        job = job_of(pairing.record)
+        runs = pairing.worker.runs
+        keys = [k for k, task in runs.items() if job_of(task) == job and k in self.runs]
+        if forecast:
+            return [
+                forecast.left_s(pairing.worker, k) + task_s * (runs.length_at(k) - 1)
+                for k in keys
+                if k in forecast.history.runs
+            ]
+        times = (self.time(pairing, key) for key in keys)
+        return [task_s for t in times if t.left_s <= (2 * t.usual_s or OVERDUE_S)]
 
     def awaits_programs(self, pairing: Pairing) -> bool:
         """Return whether a worker should get a job's programs before any task."""
@@ -343,13 +348,12 @@ class EndTimes:
             or forecast.has_run_command(worker)
         ):
             return False
-        if self._with_caller(pairing.record, pairing.now) is None:
+        if self.with_caller(pairing.record, pairing.now) is None:
             return False
         self._review_soon(forecast, pairing.now)
         if not (forecast.is_measured or self._context.traces.packs_of(pairing.record)):
             # The caller's first task will show what they are, unless it takes longer.
-            is_short = forecast.task_s(forecast.caller) < forecast.move_s(pairing)
-            return is_short and not forecast.needs_no_margin(pairing)
+            return forecast.task_s(forecast.caller) < LOADING_S
         reports = self._context.inventory.by_writer.get(worker.writer, {})
         holdings = (
             reports.get(file.digest) for file in move_costs.absent_packs(pairing)
@@ -368,79 +372,40 @@ class EndTimes:
         return any(
             move_costs.lacks_programs(each)
             and each.passes(WILLING)
-            and not self.is_outpaced(each, is_hopeful=False)
+            and not self.is_outpaced(each)
             for each in pairings
         )
 
-    def _is_too_slow(self, pairing: Pairing) -> bool:
-        """Return whether faster workers would finish all waiting tasks first.
-
-        Times are compared in multiples of a task's length, which need not be known.
-        """
-        context = self._context
-        record = pairing.record
-        now = pairing.now
-        pace = self._paces_for(record, now)
-        if pace is None:
-            return False
-        capacity = 0
-        own = pace(pairing.worker)
-        for other in context.workers.values():
-            ratio = own / pace(other)
-            rival = Pairing(context, other, record, now) if ratio >= FASTER else None
-            if rival is not None and rival.passes(FOR_A_RIVAL):
-                capacity += idle_slots(rival) * int(ratio)
-                capacity += self._timely_runs(rival) * (int(ratio) - 1)
-        return context.groups.count <= capacity and capacity > 0
-
-    def _paces_for(
-        self, record: Record, now: float
-    ) -> Callable[[Worker], float] | None:
-        speeds = self._context.speeds
-        if is_movable(record):
-            job = speeds.own(record)
-            return lambda worker: speeds.pace(worker.name, now, job)
-        paces = speeds.paces(now)
-        return (lambda worker: paces.get(worker.name, 1.0)) if paces else None
-
-    def _timely_runs(self, pairing: Pairing) -> int:
-        """Count a worker's runs of a task's job that should end before long."""
-        job = job_of(pairing.record)
-        runs = pairing.worker.runs.items()
-        keys = (key for key, task in runs if job_of(task) == job and key in self.runs)
-        times = (self.time(pairing, key) for key in keys)
-        return sum(each.left_s <= (2 * each.usual_s or OVERDUE_S) for each in times)
-
-    # --- safety -----------------------------------------------------------------------
+    # --- a job's length ---------------------------------------------------------------
 
     def is_long(self, record: Record, now: float) -> bool:
         """Return whether a task's job has been expected to last over LONG_S."""
         forecast = self.forecast(record, now)
-        if forecast is None:
-            return False
-        history = forecast.history
-        age_s = now - history.began_at
-        if not history.is_long and age_s > 0 and now > history.judged_at + JUDGING_S:
-            left_s = self._left_s(forecast, record, now)
-            trust = min(age_s / SETTLING_S, 1.0)
-            history.is_long = age_s + trust * left_s > LONG_S
-            history.judged_at = now
-        return history.is_long
+        if forecast and not forecast.history.is_long:
+            forecast.history.is_long = self.length_s(record, now) > LONG_S
+        return forecast is not None and forecast.history.is_long
 
-    def _left_s(self, forecast: Forecast, record: Record, now: float) -> float:
+    def length_s(self, record: Record, now: float) -> float:
+        """Return how long a task's job is expected to last in all."""
+        history = self._histories.get(job_of(record))
+        age_s = max(now - history.began_at, 0.0) if history else 0.0
+        return age_s + min(age_s / SETTLING_S, 1.0) * self.left_s(record, now)
+
+    def left_s(self, record: Record, now: float) -> float:
+        """Return how much longer a task's job is expected to last."""
         context = self._context
-        pairings = (Pairing(context, w, record, now) for w in context.workers.values())
-        able = (p.worker for p in pairings if p.passes((*OPEN, *FIT)))
-        rate = sum([w.cores / forecast.task_s(w) for w in able]) or NEVER
-        return forecast.history.unfinished * record.needs.cores / rate
-
-    def outlasts_sending(self, record: Record, size: int, now: float) -> bool:
-        """Return whether so many bytes could leave the caller before a job ends."""
-        forecast = self._with_caller(record, now)
-        if forecast is None:
-            return True
-        bytes_s = max(forecast.caller.rates.values(), default=move_costs.USUAL_BYTES_S)
-        return size < bytes_s * self._left_s(forecast, record, now)
+        history = self._histories.get(job_of(record))
+        if history and now > max(history.judged_at + JUDGING_S, history.began_at):
+            forecast = self.forecast(record, now)
+            rate = 0.0
+            for worker in context.workers.values():
+                if Pairing(context, worker, record, now).passes((*OPEN, *FIT)):
+                    usual_s = context.speeds.expected_s(record, worker.name)
+                    task_s = forecast.task_s(worker) if forecast else usual_s
+                    rate += worker.cores / (task_s or now - history.began_at)
+            history.left_s = history.unfinished * record.needs.cores / (rate or NEVER)
+            history.judged_at = now
+        return history.left_s if history else 0.0
 
     def early_tasks_for(
         self, worker: Worker, first: Record, now: float
@@ -459,16 +424,6 @@ class EndTimes:
             for record in early_tasks
             if is_long and record.group_shape == first.group_shape
         ]
-
-    def needs_safety(self, record: Record, now: float) -> bool:
-        """Return whether the copies for a caller's absence should be made now.
-
-        They wait only in a short job for which the caller needs its processor.
-        """
-        forecast = self.forecast(record, now)
-        if forecast is None or not forecast.computes or self.is_long(record, now):
-            return True
-        return self._with_caller(record, now) is None
 
 
 def _would_waste_a_copy(pairing: Pairing) -> bool:

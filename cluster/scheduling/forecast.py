@@ -21,8 +21,7 @@ from records.ways import Way
 
 FASTER = 1.25  # smaller differences in speed are ignored
 PREPARING_S = 2.0  # a run that has not started after this counts as running
-SHORT_S = 2.0  # shorter tasks are not worth a sealed copy
-HOPED_S = 30.0  # fast workers get inputs for tasks this long, until one has ended
+SENDING_SHARE = 0.25  # of the first run's age, which sending another task may take
 
 
 class RunTime(NamedTuple):
@@ -39,6 +38,13 @@ class RunTime(NamedTuple):
         A run that is late by some time is expected to need that time again.
         """
         return self.stalled_s + abs(self.usual_s - self.age_s)
+
+
+class Outlook(NamedTuple):
+    """A task would end on an idle worker after the sum of these."""
+
+    move_s: float
+    task_s: float
 
 
 class LiveRun:
@@ -73,6 +79,7 @@ class JobHistory:
         self.warm_since: dict[str, float] = {}  # writer -> the end of its first run
         self.waits_s: dict[str, float] = {}  # writer -> what its next run will wait
         self.is_long = False
+        self.left_s = 0.0  # as of `judged_at`
         self.judged_at = -NEVER
         self.has_breach = False  # A sealed copy has tried to have an effect.
         self.early_tasks = EarlyTasks()
@@ -134,15 +141,12 @@ class Forecast:
             self._paces[worker.writer] = callers if is_alike else pace
         return self._paces[worker.writer]
 
-    def task_s(self, worker: Worker, is_hopeful: bool = False) -> float:
+    def task_s(self, worker: Worker) -> float:
         """Return how long a task takes on a worker that has all that it needs."""
-        least_s = HOPED_S if is_hopeful and not self.is_measured else 0.0
-        return max(self._size_s, least_s) * self.pace(worker)
+        return self._size_s * self.pace(worker)
 
-    def left_s(self, worker: Worker, run_key: str, is_hopeful: bool = False) -> float:
+    def left_s(self, worker: Worker, run_key: str) -> float:
         """Return how much longer a run will take."""
-        if is_hopeful and not self.is_measured:
-            return self.task_s(worker, is_hopeful)
         usual_s = self._usual_s * self.pace(worker)
         return self.history.runs[run_key].time(worker, usual_s, self._now).left_s
 
@@ -154,10 +158,6 @@ class Forecast:
         can_seal = way is Way.LOCAL and not self.caller.viewless
         return pairing.needs.allows_copies and can_seal and not self.history.has_breach
 
-    def needs_no_margin(self, pairing: Pairing) -> bool:
-        """Return whether a copy would make up for a wrong forecast."""
-        return self.task_s(self.caller) >= SHORT_S and self.gets_copies(pairing)
-
     def is_warm(self, worker: Worker) -> bool:
         """Return whether a worker has finished a task of this job."""
         return worker.writer in self.history.warm_since
@@ -166,58 +166,41 @@ class Forecast:
         """Return whether a worker should have the programs from an earlier job."""
         return any(worker.name in job.nodes for job in self.history.earlier)
 
-    def move_s(self, pairing: Pairing) -> float:
-        """Return what it costs to get a task to a worker, and its results home."""
+    def outlook(self, pairing: Pairing) -> Outlook:
+        """Return when a task would end on a worker, counting its cost to the caller.
+
+        If sending takes a third of the time in which the caller could run the task, the
+        job gains only two thirds of it. The worker counts as that much slower.
+        """
         worker = pairing.worker
-        history = self.history
+        task_s = self.task_s(worker)
         if move_costs.is_beside(worker, self.caller):
-            return 0.0
-        size = (
-            move_costs.input_bytes(pairing, pairing.whole_inputs) + self._result_bytes
-        )
-        if not history.waits_s.get(worker.writer):  # That would include these.
-            size += move_costs.divided_bytes(pairing) // history.most_unfinished
-        costs = [move_costs.GRANT, move_costs.transfer(size)]
+            return Outlook(0.0, task_s)
+        runs = (key for key in self.caller.runs if key in self.history.runs)
+        left_s = min((self.left_s(self.caller, key) for key in runs), default=0.0)
+        saved_s = max(self.task_s(self.caller), left_s)
+        saved_s *= 1.0 if self.is_measured else SENDING_SHARE
+        gain = 1 - self._sending_s(pairing) / saved_s
+        return Outlook(self._move_s(pairing), task_s / gain if gain > 0 else NEVER)
+
+    def _move_s(self, pairing: Pairing) -> float:
+        """Return how long it takes to get a task to a worker, and its results home."""
+        worker = pairing.worker
+        waits_s = self.history.waits_s.get(worker.writer, 0.0)
+        size = move_costs.input_bytes(pairing, pairing.whole_inputs)
+        if not waits_s:  # That would include these.
+            size += move_costs.divided_bytes(pairing) // self.history.most_unfinished
+        costs = [move_costs.GRANT, move_costs.transfer(size + self._result_bytes)]
         if not self.is_warm(worker):
             costs += move_costs.cold_start(pairing, self.has_run_command(worker))
         pace = self._speeds.pace(worker.name, self._now)
-        seconds = move_costs.duration_s(costs, worker, self.caller, pace)
-        return seconds + history.waits_s.get(worker.writer, 0.0)
+        return move_costs.duration_s(costs, worker, self.caller, pace) + waits_s
 
-    def repaying_s(self, pairing: Pairing) -> float:
-        """Return how long a worker takes to make up for its part of a first pack."""
-        context = pairing.context
-        worker = pairing.worker
-        is_known = self.is_warm(worker) or self.has_run_command(worker)
-        if is_known or not self.computes or context.traces.packs_of(pairing.record):
-            return 0.0
-        sharers = (len(context.workers) - 1) * max(worker.cores, 1)
-        if not move_costs.lacks_programs(pairing):
-            return 0.0
-        return move_costs.PACKING_S * self.pace(worker) / sharers
-
-    def is_cheaper_at_home(self, pairing: Pairing) -> bool:
-        """Return whether the caller would work longer to send a task than to run it.
-
-        Sending large data in vain is costly, so until a task of such a job has ended,
-        it counts as no longer than the first has run so far.
-        """
-        is_judged = self.is_measured or pairing.needs.data.is_large
-        if not is_judged or move_costs.is_beside(pairing.worker, self.caller):
-            return False
-        inputs = pairing.context.inputs
-        files = pairing.whole_inputs
+    def _sending_s(self, pairing: Pairing) -> float:
+        """Return the caller's processor time for that. Tasks share a common input's."""
+        users = pairing.context.inputs.users
         size = move_costs.divided_bytes(pairing) / self.history.most_unfinished
-        # An input that several tasks use is sent once, so each bears a part of it.
-        shares = [
-            move_costs.input_bytes(pairing, [file]) / inputs.users[file.digest]
-            for file in files
-        ]
-        size += self._result_bytes + sum(shares)
-        callers_pace = self._speeds.processor_pace(self.caller.name)
-        sending_s = size * move_costs.BYTE_S * callers_pace
-        if pairing.needs.data.is_large:
-            sending_s *= move_costs.UNCACHED
-        runs = (key for key in self.caller.runs if key in self.history.runs)
-        left_s = min((self.left_s(self.caller, key) for key in runs), default=0.0)
-        return sending_s > max(self.task_s(self.caller), left_s)
+        for file in pairing.whole_inputs:
+            size += move_costs.input_bytes(pairing, [file]) / users[file.digest]
+        pace = self._speeds.processor_pace(self.caller.name)
+        return (size + self._result_bytes) * move_costs.BYTE_S * pace

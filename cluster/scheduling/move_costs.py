@@ -19,8 +19,6 @@ from records.ways import Way
 USUAL_BYTES_S = 11.5e6  # 100 Mbit/s, for a link that has not been timed
 TRIP_S_MIN = 0.002  # through two busy nodes
 BYTE_S = 15e-9  # of processor time at each end, for a byte that travels
-UNCACHED = 1.5  # times as much at the caller, for large data that comes from its disk
-PACKING_S = 1.2  # at the caller, to find, compress and send unknown programs
 PACKED_BYTE_S = 5e-8  # at a worker, to expand a byte of programs and show it to a task
 
 
@@ -35,7 +33,7 @@ class StepCost(NamedTuple):
 GRANT = StepCost(round_trips=2)
 VIEW = StepCost(round_trips=4, processor_s=0.25)  # starting its server
 SAME_PROGRAMS = StepCost(round_trips=40, processor_s=0.1)  # They are only compared.
-UNKNOWN_PROGRAMS = StepCost(10e6, 30, 0.9)
+UNKNOWN_PROGRAMS = StepCost(10e6, 30, 1.3)  # with its part in packing them
 
 
 def is_beside(worker: Worker, caller: Worker) -> bool:

@@ -64,7 +64,7 @@ class RuleContext(Protocol):
     def is_available(self, digest: str) -> bool:
         """Return whether a node that is present has a large content."""
 
-    def is_outpaced(self, pairing: Pairing, is_hopeful: bool = False) -> bool:
+    def is_outpaced(self, pairing: Pairing) -> bool:
         """Return whether a job ends sooner if a worker does not start a task now."""
 
     def awaits_programs(self, pairing: Pairing) -> bool:

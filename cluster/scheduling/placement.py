@@ -10,8 +10,7 @@ so the leader orders each copy, in this order of urgency:
 3. Spreading: to all other comrades, when nothing more urgent is under way. In time any
    single comrade can finish the queue.
 
-In a short job, 2 and 3 wait while the caller computes, unless an add waits for them.
-In a large job, they are made only if the rest of the job fits (spare_room.py).
+contents/precautions.py says when 2 and 3 are worth their cost.
 
 Inputs of finished tasks are not copied. When a holder is lost, its contents count as
 missing, and are copied again. lost_inputs.py deals with those that no node has.
@@ -39,6 +38,7 @@ from records.record import Record, State
 ROUND_S = 0.01  # the least time between two rounds ...
 TASK_S = 0.0003  # ... plus this for each task examined, to leave the loop time for more
 CALM_S = 0.3  # ... plus this while no worker needs more than the last round gave it
+SPREAD_S = 2.0  # after an attempt to spread that has ordered nothing
 BATCH = 100  # tasks examined in one round, for second copies and for each spreading
 STARVED_PER_TASK = 10  # A look at so many lost contents costs as much as one at a task.
 COPIES = 2  # of each input, on comrades (D10)
@@ -50,6 +50,7 @@ class CopyOutcome(Enum):
     DONE = "nothing more is needed"
     MOVING = "copies are under way"
     BUSY = "the links are in use"
+    COSTLY = "it would take too much from the tasks of this job"
     BLOCKED = "there is no source, or no node accepts it"
 
 
@@ -69,10 +70,10 @@ class Placement:
         self._unspread: dict[str, deque[str]] = {}  # the tasks a comrade may lack
         self._kept: Counter[str] = Counter()  # a comrade -> second copies given to it
         self._lost = LostInputs(scheduler)
-        self._yielding: dict[str, bool] = {}  # by job, during one round
+        self._yielding: dict[object, bool] = {}  # by kind of task, during one round
         self._met: object = None  # the demand, if the last round left nothing to order
         self._versions: tuple[int, ...] = ()  # of what the last round was based on
-        self._not_before = 0.0
+        self._not_before = self._spread_at = 0.0
         self._again_at = NEVER
         self._inputs.bulky_listeners.append(self._on_bulky)
         self._inventory.listeners.append(self._on_holding)
@@ -109,10 +110,11 @@ class Placement:
         feeding = PrefetchRound(scheduler, transfers, owner.now)
         examined = feeding.run()
         self._yielding.clear()
-        self._make_second_copies()
-        if not transfers.is_urgent():
+        self._work_through(self._unsafe, self._copy_once)
+        if owner.now >= self._spread_at and not transfers.is_urgent():
             for writer, todo in self._unspread.items():
                 self._work_through(todo, partial(self._spread, self._comrades[writer]))
+            self._spread_at = owner.now + (0 if transfers.under_way else SPREAD_S)
         is_met = not feeding.lacks_links and all(self._yielding.values())
         self._met = demand if is_met else None
         self._lost.review(owner.now)
@@ -162,6 +164,7 @@ class Placement:
 
     def _on_bulky(self, key: str) -> None:
         self._met = None
+        self._spread_at = 0.0
         if len(self._comrades) > 1:
             for todo in (self._unsafe, *self._unspread.values()):
                 todo.append(key)
@@ -181,14 +184,17 @@ class Placement:
         keys.sort(key=lambda key: live[key].state is not State.WAITING)
         kept = []
         blocked = []
+        costly = set()  # jobs
         busy = 0
         for key in keys:
-            if self._yields(live[key]):
+            if (live[key].label or key) in costly or self._yields(live[key]):
                 blocked.append(key)
                 continue
             outcome = attempt(key) if busy < BUSY_MAX else CopyOutcome.BUSY
             busy += outcome is CopyOutcome.BUSY
-            if outcome is CopyOutcome.BLOCKED:
+            if outcome is CopyOutcome.COSTLY:
+                costly.add(live[key].label or key)
+            if outcome in (CopyOutcome.BLOCKED, CopyOutcome.COSTLY):
                 blocked.append(key)
             elif outcome is not CopyOutcome.DONE:
                 kept.append(key)
@@ -198,44 +204,14 @@ class Placement:
         todo.extend(blocked)
 
     def _yields(self, record: Record) -> bool:
-        """Return whether the spare copies of a task would only delay its job."""
-        scheduler = self._scheduler
-        job = record.label or record.key
-        if job not in self._yielding:
-            is_awaited = any(worker.is_securing for worker in self._comrades.values())
-            is_due = is_awaited or self._needs_safety(record)
-            has_room = scheduler.room.allows_second_copy(record, self._owner.now)
-            caller = scheduler.caller_of(record)
-            if caller and record.needs.reads_in_place:  # Each copy would fail.
-                is_due &= caller.disk_faults.keys().isdisjoint(record.disks)
-            self._yielding[job] = not (is_due and has_room)
-        return self._yielding[job]
-
-    def _needs_safety(self, record: Record) -> bool:
-        """Return whether spare copies of a task's inputs should be made now.
-
-        Copies of large data are pointless if the job ends before they are complete.
-
-        A file that is read in parts travels whole only for a long job. That waits for
-        the end of the first run, whose parts may add up to a copy.
-        """
-        scheduler = self._scheduler
-        data = record.needs.data
-        now = self._owner.now
-        if data.is_large:
-            size = scheduler.room.of(record, now).uncopied_bytes
-            if not scheduler.end_times.outlasts_sending(record, size, now):
-                return False
-        if not (data.is_large and data.divisible):
-            return scheduler.needs_safety(record, now)
-        is_tried = data.divisible[0] in self._inputs.is_mostly_read
-        is_copied = len(self._inventory.holders(data.divisible[0])) > 1
-        return (is_tried or is_copied) and scheduler.end_times.is_long(record, now)
+        """Return whether a task gets no spare copy now."""
+        kind = record.label or record.key, id(record.group_shape)
+        if kind not in self._yielding:
+            wants_copy = self._scheduler.precautions.wants_copy
+            self._yielding[kind] = not wants_copy(record, self._owner.now)
+        return self._yielding[kind]
 
     # --- second copies, and spreading -------------------------------------------------
-
-    def _make_second_copies(self) -> None:
-        self._work_through(self._unsafe, self._copy_once)
 
     def _copy_once(self, key: str) -> CopyOutcome:
         """See to it that two comrades have each large input, on disks if possible."""
@@ -319,9 +295,18 @@ class Placement:
         if not missing:
             return CopyOutcome.MOVING
         record = self._scheduler.queue.records.live[key]
-        room = self._scheduler.room
-        if not room.allows_spreading(record, worker.writer, self._owner.now):
+        now = self._owner.now
+        if not self._scheduler.room.allows_spreading(record, worker.writer, now):
             return CopyOutcome.BLOCKED
+        sources = (
+            self._scheduler.workers[w] for f in missing for w in keepers(f.digest)
+        )
+        caller = self._scheduler.caller_of(record)  # It sends no third copy.
+        for each in {worker, *sources} - {caller}:
+            if each.runs and not self._scheduler.precautions.is_cheap(
+                record, each, now
+            ):
+                return CopyOutcome.COSTLY
         if worker.paused or not self._may_send(missing, worker, Urgency.SPREAD):
             return CopyOutcome.BLOCKED
         return self._send(missing, worker, Urgency.SPREAD)

@@ -20,7 +20,7 @@ from typing import Iterator, Sequence
 from cluster.scheduling.backlog import SCAN
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copy_orders import CopyOrders, Urgency
-from cluster.scheduling.eligibility import FIT, HISTORY, PROGRAMS, ROOM, SPEED_AHEAD
+from cluster.scheduling.eligibility import FIT, HISTORY, PROGRAMS, ROOM, SPEED
 from cluster.scheduling.move_costs import absent_packs
 from cluster.scheduling.pairing import Pairing, likeness_of
 from cluster.scheduling.scheduler import CHOICES, Scheduler
@@ -32,7 +32,7 @@ AHEAD = 2  # tasks for each core whose inputs are fetched before the core is fre
 SPARE_TASKS = 16  # examined beyond what the workers can take, in case some do not fit
 BUSY_MAX = 8  # tasks in a row that find no free link, before a pass gives up
 
-FOR_LATER = (*FIT, *HISTORY, SPEED_AHEAD)
+FOR_LATER = (*FIT, *HISTORY, SPEED)
 FOR_NOW = (*ROOM, *FOR_LATER)
 
 

@@ -24,7 +24,7 @@ from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copy_orders import CopyOrders, Urgency
 from cluster.scheduling.eligibility import INPUTS
 from cluster.scheduling.end_times import REVIEW_S, WILLING, idle_slots
-from cluster.scheduling.forecast import FASTER, SHORT_S, RunTime
+from cluster.scheduling.forecast import FASTER, RunTime
 from cluster.scheduling.move_costs import is_beside
 from cluster.scheduling.pairing import Pairing
 from cluster.scheduling.scheduler import Scheduler
@@ -33,6 +33,7 @@ from records.keys import run_order
 from records.record import Phase, Record, State
 
 COPIES_MAX = 3  # of a task with --race; a copy may fail, be void or lose its node
+SHORT_S = 2.0  # shorter tasks are not worth a sealed copy
 GAIN_S = 0.5  # moving a task must save this much, to pay for a start and a stop
 
 
@@ -168,7 +169,7 @@ class Races:
                     (other is forecast.caller or forecast.is_warm(other))
                     and idle_slots(here, counts_copies=True) > promised[other]
                     and here.passes((INPUTS, *WILLING))
-                    and left_s > forecast.move_s(here) + forecast.task_s(other)
+                    and left_s > sum(forecast.outlook(here))
                 ):
                     promised[other] += 1
                     yield worker, run_key

@@ -29,6 +29,7 @@ from typing import Callable, Iterable, Iterator, Mapping, Sequence
 
 from cluster.contents.inheritance import parents_of
 from cluster.contents.inventory import Inventory
+from cluster.contents.precautions import Precautions
 from cluster.frames import Ballot, Facts
 from cluster.owner import NEVER
 from cluster.scheduling import ranges, streaks
@@ -85,6 +86,7 @@ class Scheduler(Backlog):
         self.speeds = Speeds()
         self.room = SpareRoom(self)
         self.end_times = EndTimes(self)
+        self.precautions = Precautions(self)
         # A task's key -> since when it has been overtaken.
         self.passed: dict[str, float] = {}
         # The latest worker that is not permanent. The next one will have its software.
@@ -461,13 +463,9 @@ class Scheduler(Backlog):
         """Return the speed of one of a worker's cores. Only ratios have a meaning."""
         return 1 / self.speeds.pace(worker.name, now)
 
-    def needs_safety(self, record: Record, now: float) -> bool:
-        """Return whether a task's job is worth preparing for its caller's absence."""
-        return self.end_times.needs_safety(record, now)
-
-    def is_outpaced(self, pairing: Pairing, is_hopeful: bool = False) -> bool:
+    def is_outpaced(self, pairing: Pairing) -> bool:
         """Return whether a job ends sooner if a worker does not start a task now."""
-        return self.end_times.is_outpaced(pairing, is_hopeful)
+        return self.end_times.is_outpaced(pairing)
 
     def awaits_programs(self, pairing: Pairing) -> bool:
         """Return whether a worker should get a job's programs before any task."""
@@ -575,6 +573,10 @@ class Scheduler(Backlog):
             terms["way"] = way.value
             if trace is not None:
                 terms["trace"] = trace
-            if way is not Way.LOCAL and self.needs_safety(record, now):
-                terms["safety"] = True
+        if way not in (Way.PLAIN, Way.LOCAL):
+            most = self.precautions.trace_bytes(record, worker, now)
+            if most:
+                terms.update(
+                    {"safety": True} if most == NEVER else {"budget": int(most)}
+                )
         return terms

@@ -10,13 +10,14 @@ from cluster.scheduling.backlog import Backlog
 from records.compat import NamedTuple
 from records.record import Record
 
-REVIEW_S, TASK_S = 0.5, 1e-4  # An answer holds this long, plus this for each task.
+REVIEW_S, TASK_S = 0.5, 2e-3  # An answer holds this long, plus this for each task.
 JOBS_MAX = 100  # whose answers are remembered
 
 
 class RoomForJob(NamedTuple):
     """Where the inputs of a job's unfinished tasks fit."""
 
+    total_bytes: int
     uncopied_bytes: int  # the bytes that no other comrade has or is getting
     is_enough: bool  # Those bytes fit on the other comrades together.
     is_known: bool  # All have measured their disks.
@@ -82,6 +83,7 @@ class SpareRoom:
                 for_all.add(worker.writer)
         uncopied_bytes = total - sum(map(sizes.__getitem__, copied))
         return RoomForJob(
+            total,
             uncopied_bytes,
             is_enough=spare_bytes >= uncopied_bytes,
             is_known=all(worker.free_disk for worker in others),

@@ -514,6 +514,7 @@ def _first_offer(me: Identity, tags: list[str]) -> Offer:
         waits={},
         resting=[],
         securing=False,
+        attended=[],
         processor=me.processor,
         round_trip=0.0,
         rates={},

@@ -38,6 +38,7 @@ EXPLAINED_MAX = 10  # lines of waiting tasks that are examined in one update
 MAY_LEAVE = "this machine may be switched off"
 MUST_STAY = "keep this machine on"
 MUST_STAY_FOR_NOW = "keep this machine on for now"
+TO_LEAVE_SOONER = "To leave sooner, press Ctrl-C in the map; its tasks continue"
 MAY_MOSTLY_LEAVE = "may be switched off, but other file types may wait"
 # The same two, if the job would depend on machines that forget it with the power.
 TO_DISKLESS = {
@@ -256,9 +257,15 @@ async def reason_to_stay(call: Call, job: str, tasks: TaskList) -> str:
     deadline = core.now + LEARNING_S
     while departure.learn(job) and core.now < deadline:
         await call.checkpoint()
-    leave = departure.decide(x for x in awaited(core, tasks) if is_open(core, x.key))
+    unfinished = [x for x in awaited(core, tasks) if is_open(core, x.key)]
+    leave = departure.decide(unfinished)
+    precautions = core.scheduler.precautions
+    is_attended = any(precautions.is_attended(x, core.now) for x in unfinished[-1:])
     advice = MUST_STAY_FOR_NOW if leave is PowerOffAnswer.NOT_YET else MUST_STAY
-    return departure.why and f"{advice}: {departure.why}"
+    text = departure.why and f"{advice}: {departure.why}"
+    if leave is PowerOffAnswer.NOT_YET and is_attended:
+        text += ". " + TO_LEAVE_SOONER
+    return text
 
 
 def own_writer(call: Call) -> str:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from itertools import islice
-from typing import Sequence
+from typing import Iterator, Sequence
 
 from cluster.scheduling.halting import is_halted
 from commands.adding.enqueue import add_to_queue
@@ -70,14 +71,27 @@ async def map_(call: Call) -> int:
         await print_dry_run(call, built, rows)
         return 0
     del rows
+    is_leaving = any(each in options for each in ("--notify", "--no-wait", "--at"))
     try:
-        with resuming.attending(call):
+        with resuming.attending(call), _staying(call, label, not is_leaving):
             return await _run_job(
                 call, options, built, continuation, label, notification
             )
     finally:
         if built.rest is not None:
             built.rest.close()
+
+
+@contextmanager
+def _staying(call: Call, label: str, is_staying: bool) -> Iterator[None]:
+    """Tell the scheduler that a job need not be ready for its user's leaving."""
+    names = [Label(label).name] if is_staying else []
+    call.core.attended += names
+    try:
+        yield
+    finally:
+        for name in names:
+            call.core.attended.remove(name)
 
 
 def _resumes(options: Options) -> bool:

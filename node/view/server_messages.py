@@ -9,7 +9,7 @@ copies it into the answer, so the types leave it out. A *notice* gets no answer.
     begin     BeginAnswer or ErrorAnswer
     lend      EmptyAnswer
     end       EndAnswer
-    trace     TraceGapsAnswer, TraceStepAnswer or ErrorAnswer
+    trace     TraceGapsAnswer, TraceCostAnswer, TraceStepAnswer or ErrorAnswer
     ping      EmptyAnswer
 
 Both processes run the same version on one machine, so neither checks the form of a
@@ -123,6 +123,7 @@ class TraceRequest(TypedDict):
 
     do: Literal["trace"]  # novm
     path: str  # where to write the new trace; '' asks only for the gaps
+    budget: int  # the most bytes that a trace may fetch, unless it has begun
     job: str
     directory: str  # from the BeginAnswer; it differs if the mirrors were replaced
     trace: str | None  # the path of the trace to extend
@@ -133,6 +134,13 @@ class TraceGapsAnswer(TypedDict):
     """Says what the existing trace lacks, when no new one is being made."""
 
     gaps: tuple[bool, bool]  # see TraceGaps
+
+
+@final
+class TraceCostAnswer(TypedDict):
+    """Says that a trace has not begun, and which budget it needs."""
+
+    needs: int
 
 
 @final
@@ -241,6 +249,6 @@ class CallerAnswer(TypedDict):
 NodeRequest = Union[BeginRequest, LendRequest, EndRequest, TraceRequest]
 Hint = Union[PackNotice, TableNotice, ExpectNotice, UntraceNotice]  # may be dropped
 NodeMessage = Union[NodeRequest, PingRequest, LeaveNotice, Hint, CallerAnswer]
-TraceAnswer = Union[TraceGapsAnswer, TraceStepAnswer, ErrorAnswer]
+TraceAnswer = Union[TraceGapsAnswer, TraceCostAnswer, TraceStepAnswer, ErrorAnswer]
 ServerAnswer = Union[BeginAnswer, EndAnswer, TraceAnswer, EmptyAnswer]
 ServerEvent = Union[WaitingNotice, DenialNotice, CallerRequest]  # for CallersView

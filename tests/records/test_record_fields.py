@@ -23,7 +23,8 @@ FIELDS = {
     "server lean unkept",
     "Detail": "node at why original sealed breach printed inherits leads behind exit "
     "cause end took out err left large "
-    "borrowed cpu peak oom way caller trace safety traced generation waited cold "
+    "borrowed cpu peak oom way caller trace safety budget "
+    "traced generation waited cold "
     "untraced covered whole build nospace wrote lack void missed beyond awaits sign "
     "blame filled room crowded",
     # These are encoded by position or number.

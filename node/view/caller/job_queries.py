@@ -27,8 +27,8 @@ class JobQueries(Protocol):
     def may_need(self, digest: str) -> bool:
         """Return whether a content may be an input of an unfinished task."""
 
-    def needs_safety(self, record: Record) -> bool:
-        """Return whether it is known to be worth a trace, whatever a grant has said."""
+    def trace_bytes(self, record: Record) -> float:
+        """Return how much its trace may fetch, whatever a grant has said; or 0."""
 
     def trace_of(self, record: Record, latest: Content | None) -> Content | None:
         """Return its trace, given the latest that was granted or made here."""

@@ -16,12 +16,14 @@ from node.view import entries, places
 from node.view.directory_index import Scope
 from node.view.entries import FileRow
 from node.view.packs.footprint import by_chunk
+from node.view.server import local_programs
 from node.view.server.mirror import Mirror, MirrorSource
 from node.view.trace_file import TraceFile, write_trace
 from records.compat import NamedTuple
 
 PROGRAM_BYTES_MAX = 192 << 20  # of whole programs; of larger ones, only what was used
 DATA_BYTES_MAX = 32 << 20  # of other files, since each task may have its own
+REUSED_SHARE = 0.25  # of the cost; a chunk that is here is still stored and passed on
 STEP_CHUNKS = 32  # that are asked for at once
 
 
@@ -105,6 +107,17 @@ class Tracing:
     def is_fetching(self) -> bool:
         """Whether any request has not been answered."""
         return any(mirror.is_fetching for mirror in self._mirrors)
+
+    def cost_bytes(self) -> int:
+        """Before the first step: return its cost, as so many bytes to fetch."""
+        self._plan()
+        size = 0.0
+        for (mirror, path, row), numbers in self._steps:
+            is_here = local_programs.may_have(path, row.size)
+            lacking = 0 if is_here else len(mirror.lacking(path, row, numbers))
+            chunks = lacking + REUSED_SHARE * (len(numbers) - lacking)
+            size += chunks * min(entries.CHUNK_BYTES, row.size)
+        return int(size)
 
     def fetch_more(self) -> bool:
         """Ask for further chunks; return False if none is left. Raises OSError."""

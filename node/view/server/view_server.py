@@ -382,7 +382,11 @@ class ViewServer:
         gaps = job.coverage.gaps(job.mirrors, job.source.trace)
         if not request["path"] or (request["trace"] and not gaps.has_programs):
             return self._answer(request_id, {"gaps": gaps})
-        tracing = job.tracing = job.tracing or Tracing(job.mirrors, job.source)
+        tracing = job.tracing or Tracing(job.mirrors, job.source)
+        cost = 0 if job.tracing else tracing.cost_bytes()
+        if cost > request["budget"]:
+            return self._answer(request_id, {"needs": cost})
+        job.tracing = tracing
         if tracing.fetch_more():
             self._tracings[tracing] = request_id
         else:

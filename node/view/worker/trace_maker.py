@@ -3,11 +3,14 @@
 The server copies programs one step at a time (tracing.py), for as long as the job goes
 on. The node then announces the trace, and the leader writes it into the runs' records.
 If another worker's trace was first, that one is extended, unless it is enough.
+
+A part of a trace is of no use, so none begins unless all of it fits the job's budget.
 """
 
 from __future__ import annotations
 
 import os
+import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -25,6 +28,7 @@ TYPES_MAX = 8  # of values, for each of which one run is recorded as a precedent
 # Before the first step, the run's results leave and a tiny job ends. After the last,
 # the leader decides.
 PAUSE_S = 0.3
+BUDGET_S = 2.0  # between two looks at a budget that is too small
 
 
 class TraceMaker:
@@ -46,9 +50,12 @@ class TraceMaker:
         self._waiting: dict[str, UntracedRun] = {}  # by the type of the value
         self._latest: Content | None = None
         self._made = 0
+        self._granted_bytes = 0.0  # the budget in the latest run's grant
+        self._needed_bytes = 0  # by a first trace that has not fitted its budget
 
-    def add(self, success: UntracedRun) -> None:
+    def add(self, success: UntracedRun, granted_bytes: float) -> None:
         """Note a run for which `work` is to find or make a trace."""
+        self._granted_bytes = granted_bytes
         self._latest = max(filter(None, [self._latest, success.trace]), default=None)
         if len(self._waiting) < TYPES_MAX:
             self._waiting[os.path.splitext(success.record.value)[1]] = success
@@ -71,6 +78,10 @@ class TraceMaker:
     async def _step(self, record: Record) -> None:
         base = self._queries.trace_of(record, self._latest)
         contents = self._contents
+        current_bytes = self._queries.trace_bytes(record)
+        budget = min(current_bytes or self._granted_bytes, sys.maxsize)
+        if base is None and budget < self._needed_bytes:
+            return await self._await_budget(is_known=bool(current_bytes))
         if base is not None and base.digest not in contents.held:
             await self._parts.transfers.find(base.digest, base.size, "", True)
             contents.release([base.digest])
@@ -82,6 +93,7 @@ class TraceMaker:
         request: TraceRequest = {
             "do": "trace",
             "path": path,
+            "budget": int(budget),
             "job": self._key,
             "directory": self._directory,
             "trace": None if base is None else contents.path(base.digest),
@@ -92,6 +104,9 @@ class TraceMaker:
         if "gaps" in answer:
             if base is not None and not any(answer["gaps"]):
                 self._announce(runs, base, base)
+        elif "needs" in answer:
+            self._needed_bytes = answer["needs"]
+            return await self._await_budget(is_known=bool(current_bytes))
         elif answer["is_written"]:
             self._made += 1
             made = self._latest = await self._parts.loop.in_thread(self._adopt, path)
@@ -103,6 +118,13 @@ class TraceMaker:
         else:
             return
         self._waiting = {t: r for t, r in self._waiting.items() if r is not runs.get(t)}
+
+    async def _await_budget(self, is_known: bool) -> None:
+        """Wait for a larger budget. A ghost hears of one only with its next run."""
+        if is_known:
+            await self._parts.loop.sleep(BUDGET_S)
+        else:
+            self._waiting = {}
 
     def _announce(
         self, runs: dict[str, UntracedRun], base: Content | None, made: Content

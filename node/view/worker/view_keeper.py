@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Callable
 
 from node.contents.manifest import Entry
-from node.futures import LoopFuture, spawn
+from node.futures import NEVER, LoopFuture, spawn
 from node.kernel import processes
 from node.kernel.mounts import have_mounts_changed, mounts_version
 from node.running.interfaces import LackRecorder
@@ -424,8 +424,9 @@ class ViewKeeper:
         """Start a trace for an attached run, if its job is worth one."""
         view = self._view_of[run]
         record = success.record
-        is_granted = "safety" in record.runs[success.run].detail
-        if not (is_granted or self._parts.queries.needs_safety(record)):
+        grant = record.runs[success.run].detail
+        granted_bytes = NEVER if "safety" in grant else grant.get("budget", 0)
+        if not (granted_bytes or self._parts.queries.trace_bytes(record)):
             return
         if shown not in view.makers:
             from node.view.worker.trace_maker import TraceMaker
@@ -434,7 +435,7 @@ class ViewKeeper:
             for name in idle[:-JOBS_MAX]:
                 del view.makers[name]
             view.makers[shown] = TraceMaker(self._parts, view.process, key, shown)
-        view.makers[shown].add(success)
+        view.makers[shown].add(success, granted_bytes)
         if not view.makers[shown].is_busy:
             spawn(self._trace(view, view.makers[shown], record))
 

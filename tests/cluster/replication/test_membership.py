@@ -93,7 +93,7 @@ def test_old_promises_do_not_count_after_a_new_link():
 
 @pytest.mark.parametrize(
     "pace, share, cores, leader",
-    [(1.9, 1, 1, C), (2.1, 1, 8, A), (1, 0.2, 1, A), (1, 0.25, 8, C), (0.1, 1, 1, C)],
+    [(1.4, 1, 1, C), (2.1, 1, 8, A), (1, 0.2, 1, A), (1, 0.25, 8, C), (0.1, 1, 1, C)],
 )
 def test_only_a_much_slower_leader_is_relieved(pace, share, cores, leader):
     view = View(c="a")
