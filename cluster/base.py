@@ -65,6 +65,10 @@ class Node:
         """Do what is due."""
         raise NotImplementedError
 
+    def _may_skip_turn(self) -> bool:
+        """Return whether all that has happened can wait for the next planned turn."""
+        return False
+
     def _on_change(self, record: Record, old: State | None, new: State | None) -> None:
         """Tell the parts that a record has changed."""
         raise NotImplementedError
@@ -138,8 +142,10 @@ class Node:
 
     def tick(self, now: float) -> tuple[list[Effect], float]:
         """Do what is due; return the effects and the time of the next call."""
-        self.next_at = now + IDLE_S
         self.wake(now)
+        if now < self.next_at and not self._effects and self._may_skip_turn():
+            return [], self.next_at
+        self.next_at = now + IDLE_S
         self.pausing.update()
         self.inventory.expire(now)
         self._turn()

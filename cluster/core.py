@@ -111,6 +111,7 @@ class Core(Node):
         self._awaited: dict[str, float] = {}  # a comrade's id -> until when
         self._stored_counts = self._stored_speeds = ""
         self._forget_at = self._take_back_at = 0.0
+        self._versions = 0, 0, 0  # at the end of the last turn
         self._version = -1  # of the membership, as the scheduler knows it
 
     # --- starting and stopping --------------------------------------------------------
@@ -177,6 +178,21 @@ class Core(Node):
         if gap > LOOK_S:
             self._await({*self._awaited, *others}, START_S)
 
+    def _may_skip_turn(self) -> bool:
+        """Most events during a job concern only files, and a turn comes by LOOK_S."""
+        is_awaited = self.adder.is_adding or self.replicas.is_waiting()
+        is_awaited = is_awaited or self.acknowledger.is_waiting or self.is_waiting()
+        return (
+            self._versions == self._current_versions()
+            and self._is_busy()
+            and not (is_awaited or self.executor.changed or self.ghosts)
+            and self.executor.offer.items() <= self.members.facts.items()
+        )
+
+    def _current_versions(self) -> tuple[int, int, int]:
+        planned = self.inventory.version if self.members.leads() else 0
+        return self.queue.version, self.members.version, planned
+
     def _turn(self) -> None:
         for peer in self.members.tick(self.replicas.root_for):
             # It withholds its promise, which blocks grants.
@@ -217,6 +233,7 @@ class Core(Node):
         if self._awaited:  # Otherwise `wake` would take the gap for a suspension.
             self.turn_by(self.now + LOOK_S / 2)
         self.turn_by(self.members.refresh_at)  # Facts may have changed in this turn.
+        self._versions = self._current_versions()
 
     def _take_back(self, local: Mapping[str, str]) -> None:
         """Requeue runs of this node and its ghosts that wait for files in vain."""
@@ -275,7 +292,8 @@ class Core(Node):
         """Gossip this node's offer, and tell the scheduler who is present."""
         if self.scheduler.wanted or self.scheduler.ready:
             self.executor.check(self.scheduler.wanted)
-        self.lookups.want(self.scheduler.requirements, bool(self.scheduler.ready))
+        has_use = self.scheduler.ready and not self.executor.is_full()
+        self.lookups.want(self.scheduler.requirements, has_use)
         members = self.members
         self.executor.offer["securing"] = self.acknowledger.is_waiting
         self.executor.offer["attended"] = clipped(self.attended)
@@ -652,6 +670,8 @@ class Core(Node):
             self.refresh()
 
     def _take(self, peer: str, kind: str, fields: Fields) -> None:
+        if kind not in ("GOT", "HEARTBEAT", "HOLDS"):
+            self.turn_by(self.now)
         if kind in (GHOST_FRAMES if peer in self.ghosts else FRAMES):
             FRAMES[kind](self, peer, fields)
         else:

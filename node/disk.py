@@ -6,6 +6,7 @@ import contextlib
 import errno
 import os
 import threading
+import time
 from typing import BinaryIO, Iterator
 
 PIECE_BYTES = 1 << 20  # of a file, read at once
@@ -30,6 +31,32 @@ class PathLocks:
             with self._released:
                 self._busy.remove(path)
                 self._released.notify_all()
+
+
+class Precedence:
+    """Lets urgent work have the disk and the processor, for a bounded time."""
+
+    def __init__(self) -> None:
+        self._deadlines: list[float] = []
+        self._ended = threading.Condition()
+
+    @contextlib.contextmanager
+    def taken(self, seconds: float) -> Iterator[None]:
+        """Have other threads give way, for at most so long."""
+        deadline = time.monotonic() + seconds
+        self._deadlines.append(deadline)
+        try:
+            yield
+        finally:
+            with self._ended:
+                self._deadlines.remove(deadline)
+                self._ended.notify_all()
+
+    def give_way(self) -> None:
+        """Wait for the urgent work that is under way."""
+        with self._ended:
+            wait_s = max(self._deadlines, default=0.0) - time.monotonic()
+            self._ended.wait_for(lambda: not self._deadlines, max(wait_s, 0.0))
 
 
 def open_unblocked(path: str) -> BinaryIO:

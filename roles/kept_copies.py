@@ -26,6 +26,7 @@ from node.store import Store
 from records.digests import is_in_place
 
 REST_S, REST_FACTOR = 0.3, 20  # between looks, which may take a twentieth of the time
+BUSY_S = 3.0  # ... plus this while tasks wait
 AGAIN_S_MAX = 300.0  # The pause before a look without any news doubles up to this.
 ADDING_S = 600.0  # after storing its inputs, an add has made its records by then
 ANSWER_S = 20.0
@@ -56,7 +57,7 @@ class KeptCopies:
         if state != self._seen and self._contents.held and not self._is_busy:
             self._seen = state
             self._again_s = REST_S
-            self._look_in(self._rest_s)
+            self._look_in(self._rest_s + BUSY_S * self._core.are_tasks_waiting)
 
     def _look_in(self, seconds: float) -> None:
         timers = self._loop.timers

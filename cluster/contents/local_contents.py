@@ -35,8 +35,9 @@ class LocalContents:
 
     def on_stored(self, digest: str, size: int) -> None:
         """Learn that a content is on this node's disk."""
-        self.files.add(digest)
-        self._owner.turn_by(self._owner.now)
+        if digest not in self.files:
+            self.files.add(digest)
+            self._owner.turn_by(self._owner.now)
         holding = self._holding(digest)
         is_planned = size > SMALL_BYTES or is_in_place(digest)
         if is_planned and holding.presence is not Presence.HERE:

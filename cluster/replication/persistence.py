@@ -120,6 +120,8 @@ class Persistence:
             self._purged = min(self._purged, write.purged_before)
             self._failures += 1
         write.then(error)
+        if self._is_behind() or self.is_stuck:
+            self._owner.turn_by(self._owner.now)
 
     def flush(self, is_alone: Callable[[], bool]) -> None:
         """Start the next batch if it is due, and notice a disk that hangs."""

@@ -244,6 +244,10 @@ class Replication:
         self._settle()
         self._disk.flush(is_alone=lambda: not self.comrades)
 
+    def is_waiting(self) -> bool:
+        """Return whether an acknowledgement here or at a peer awaits some event."""
+        return bool(self.keeping) or any(box.asked for box in self.comrades)
+
     def _is_due(self, box: Outbox) -> bool:
         return not (box.first or box.rest) or self._owner.is_due(box.quiet_until)
 
@@ -376,6 +380,8 @@ class Replication:
 
     def _on_got(self, box: Outbox, fields: Fields) -> None:
         number = frames.parse_number(fields)
+        if not self.has_window(box.peer):
+            self._owner.turn_by(self._owner.now)
         box.flying = {n: keys for n, keys in box.flying.items() if n > number}
 
     def _on_mark(self, box: Outbox, fields: Fields) -> None:

@@ -95,6 +95,7 @@ class CopyOrders:
         self._dispatch = dispatch
         self._owner = owner
         self.under_way: dict[str, dict[str, Transfer]] = {}  # by digest, then target
+        self.ended = 0  # how many transfers have
         self._receipts: dict[tuple[str, str], float] = {}  # digest, target -> deadline
         self._sending: dict[str, list[Transfer]] = {}  # by the writer of each uplink
         self._receiving: dict[str, list[Transfer]] = {}
@@ -114,6 +115,7 @@ class CopyOrders:
             self._receiving.setdefault(receiver, []).append(transfer)
 
     def _remove(self, digest: str, target: str) -> Transfer:
+        self.ended += 1
         self._receipts.pop((digest, target), None)
         transfer = self.under_way[digest].pop(target)
         if not self.under_way[digest]:

@@ -37,8 +37,7 @@ from records.record import Record, State
 
 ROUND_S = 0.01  # the least time between two rounds ...
 TASK_S = 0.0003  # ... plus this for each task examined, to leave the loop time for more
-CALM_S = 0.3  # ... plus this while no worker needs more than the last round gave it
-SPREAD_S = 2.0  # after an attempt to spread that has ordered nothing
+CALM_S = 2.0  # between two rounds without a cause, while all cores are busy
 BATCH = 100  # tasks examined in one round, for second copies and for each spreading
 STARVED_PER_TASK = 10  # A look at so many lost contents costs as much as one at a task.
 COPIES = 2  # of each input, on comrades (D10)
@@ -70,10 +69,11 @@ class Placement:
         self._unspread: dict[str, deque[str]] = {}  # the tasks a comrade may lack
         self._kept: Counter[str] = Counter()  # a comrade -> second copies given to it
         self._lost = LostInputs(scheduler)
-        self._yielding: dict[object, bool] = {}  # by kind of task, during one round
+        self._yielding: dict[object, bool] = {}  # by kind of task, until `_again_at`
         self._met: object = None  # the demand, if the last round left nothing to order
         self._versions: tuple[int, ...] = ()  # of what the last round was based on
-        self._not_before = self._spread_at = 0.0
+        self._not_before = 0.0
+        self._ended = 0  # transfers, when the to-do lists were last worked through
         self._again_at = NEVER
         self._inputs.bulky_listeners.append(self._on_bulky)
         self._inventory.listeners.append(self._on_holding)
@@ -97,28 +97,30 @@ class Placement:
             scheduler.queue.version,
             self._inventory.version,
         )
-        has_news = versions != self._versions or owner.is_due(self._again_at)
-        if not has_news or not owner.is_due(self._not_before):
+        is_due = owner.is_due(self._again_at) or versions[:1] != self._versions[:1]
+        if not (is_due or versions != self._versions):
             return
-        demand = self._demand()
-        if demand == self._met and not owner.is_due(self._not_before + CALM_S):
+        if not owner.is_due(self._not_before):
             return
         self._versions = versions
-        self._again_at = owner.now + PAUSE_S
         transfers.review()
         self._follow_comrades()
-        feeding = PrefetchRound(scheduler, transfers, owner.now)
-        examined = feeding.run()
-        self._yielding.clear()
-        self._work_through(self._unsafe, self._copy_once)
-        if owner.now >= self._spread_at and not transfers.is_urgent():
-            for writer, todo in self._unspread.items():
+        examined = len(scheduler.starved) // STARVED_PER_TASK
+        demand = self._demand()
+        if is_due or demand != self._met:
+            feeding = PrefetchRound(scheduler, transfers, owner.now)
+            examined += feeding.run()
+            self._met = None if feeding.lacks_links else demand
+        if is_due:
+            is_calm = all(worker.is_full() for worker in scheduler.workers.values())
+            self._again_at = owner.now + (CALM_S if is_calm else PAUSE_S)
+            self._yielding.clear()
+        if is_due or self._ended != transfers.ended:
+            self._ended = transfers.ended
+            self._work_through(self._unsafe, self._copy_once)
+            for writer, todo in () if transfers.is_urgent() else self._unspread.items():
                 self._work_through(todo, partial(self._spread, self._comrades[writer]))
-            self._spread_at = owner.now + (0 if transfers.under_way else SPREAD_S)
-        is_met = not feeding.lacks_links and all(self._yielding.values())
-        self._met = demand if is_met else None
         self._lost.review(owner.now)
-        examined += len(scheduler.starved) // STARVED_PER_TASK
         self._not_before = owner.now + ROUND_S + TASK_S * examined
         has_work = self._unsafe or any(self._unspread.values()) or self._lost.since
         if has_work or transfers.under_way or scheduler.ready:  # A backoff may expire.
@@ -158,13 +160,13 @@ class Placement:
         comrades = {writer: one for writer, one in workers if not one.clairvoyant}
         if comrades.keys() != self._comrades.keys():
             tasks = self._inputs.bulky if len(comrades) > 1 else {}
+            self._ended = -1
             self._unsafe = deque(tasks)
             self._unspread = {writer: deque(tasks) for writer in comrades}
         self._comrades = comrades
 
     def _on_bulky(self, key: str) -> None:
-        self._met = None
-        self._spread_at = 0.0
+        self._again_at = 0.0
         if len(self._comrades) > 1:
             for todo in (self._unsafe, *self._unspread.values()):
                 todo.append(key)

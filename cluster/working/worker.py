@@ -52,6 +52,7 @@ STOP_GRACE_S = 1.0  # the same when the node stops, which may take 2 s in all
 FILE_S = 5.0  # grants wait this long in all for an input that is not here
 AWAITED_MAX = 100  # inputs that take longer, and that the leader is told about
 FOUND_S = 1.0  # while tasks wait, this machine is measured this often
+FULL_S = 4.0  # ... plus this, while it could start none of them
 MUCH_MEMORY = 64 << 20  # a task that frees this much causes a measurement at once
 SIZE_STEP = 1 << 20  # free space is rounded to this, or it would change all the time
 SIZE_DRIFT = 0.005  # ... and is gossiped again once it has changed by this share
@@ -155,10 +156,17 @@ class RunKeeper:
         self.offer["stuck"] = max(self._troubles.values())
         self.check_at = 0.0
 
+    def is_full(self) -> bool:
+        """Return whether each core has a task that gives way to no other."""
+        return len(self.ranges) - len(self._sealed) >= self.offer["cores"]
+
     def check(self, wanted: Iterable[Condition]) -> None:
         """Measure this machine if the last result is old or lacks a condition."""
         wanted = frozenset(wanted)
-        is_old = not wanted <= self._checked or self._owner.is_due(self.check_at)
+        due_at = self.check_at
+        if due_at and self.is_full() and not wanted:
+            due_at += FULL_S
+        is_old = not wanted <= self._checked or self._owner.is_due(due_at)
         if self._asked is None and is_old:
             self._asked = wanted
             self.check_at = self._owner.now + FOUND_S

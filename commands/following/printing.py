@@ -60,6 +60,7 @@ OnStderr = Callable[[bytes], None]  # is shown each piece that is printed
 # A running task is asked for new output at intervals that double between these two.
 POLL_FIRST_S = 0.1
 POLL_MAX_S = 0.5
+POLL_SILENT_S = 5.0
 # The pause after an answer is this many times as long as the answer took, so that a
 # slow machine does not spend all its time on answering.
 PAUSE_PER_ANSWER = 5
@@ -146,6 +147,7 @@ class OutputPrinter:
         self._run_key = self._latest_key = _due_run(record, self._attempt)
         self._progress = {which: _StreamPosition() for which, _ in streams}
         self._followed_at = call.core.now  # since when that run is the current one
+        self.is_likely_silent = self.has_printed = False
         # Most tasks of a map end before the first poll, which spares their workers.
         self._poll_s = POLL_FIRST_S
         self.poll_at = call.core.now + POLL_FIRST_S
@@ -189,10 +191,14 @@ class OutputPrinter:
         is_whole = has_ended and run is not None
         has_printed = await self._print_pieces(record, is_whole)
         if has_printed:
+            self.has_printed = True
             self._poll_s = POLL_FIRST_S
             self.poll_at = now
         elif now >= self.poll_at:
-            self._poll_s = min(2 * self._poll_s, POLL_MAX_S)
+            is_silent = self.is_likely_silent and not self.has_printed
+            self._poll_s = (
+                POLL_SILENT_S if is_silent else min(2 * self._poll_s, POLL_MAX_S)
+            )
             rest_s = min(PAUSE_PER_ANSWER * (self._call.core.now - now), 2 * ANSWER_S)
             self.poll_at = now + max(self._poll_s, rest_s)
         is_superseded = has_ended and self._run_key != next_key
@@ -239,6 +245,8 @@ class OutputPrinter:
             self.poll_at = max(self.poll_at, self._followed_at + QUICK_S)
         elif self.follows_failure:
             self.poll_at = max(self.poll_at, self._followed_at + SAME_ERRORS_S)
+        elif self.is_likely_silent:
+            self.poll_at = max(self.poll_at, self._followed_at + POLL_SILENT_S)
 
     def _may_fail_without_counting(self, record: Record, run: Run) -> bool:
         """Return whether a quick failure of this run might be repeated elsewhere.

@@ -36,6 +36,7 @@ from records.record import HOME, NO_CONTENT, Record, State
 # block, because each block can cost the caller's shell a fork.
 BATCH_S = 0.02
 BATCH_FROM_TASKS = 16
+SILENT_TASKS = 3  # in a row without output; the next is then seldom asked for any
 
 
 class WaitScope(NamedTuple):
@@ -271,6 +272,7 @@ async def _follow(
     printer = printing.continued(call, remaining, streams, start)
     call.bookmark.place = lambda: _position(remaining, failures, notes, printer)
     is_batching = False
+    silent = 0
     lost_workers: set[str] = set()
     while remaining:
         notes.summary.watch()
@@ -281,6 +283,7 @@ async def _follow(
         is_finished = (is_given_up and not leaves_gap) or not is_awaited(core, record)
         printer = printer or printer_of(record)
         printer.follows_failure = bool(failures)
+        printer.is_likely_silent = silent >= SILENT_TASKS
         if notes.has_same_errors(record):
             printer.skip_errors()
         has_printed = await printer.print_more(record)
@@ -291,6 +294,7 @@ async def _follow(
         is_all_printed = printer.is_complete or (is_unchanged and not has_printed)
         is_finished &= is_given_up or not is_awaited(core, record)
         if is_finished and is_all_printed:
+            silent = 0 if printer.has_printed else silent + 1
             remaining.drop_last()
             notes.report(record, printer)
             printer = None

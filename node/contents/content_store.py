@@ -34,6 +34,7 @@ from typing import BinaryIO, Callable, Collection, Iterable, Iterator, Sequence
 from node.contents.originals import Originals
 from node.disk import (
     PIECE_BYTES,
+    Precedence,
     discard,
     free_bytes,
     no_space,
@@ -140,6 +141,7 @@ class ContentStore:
         self.copy_limit = COPY_LIMIT_BYTES
         self.is_limit_given = False  # by the user, so that KEPT_SHARE does not apply
         self.lost_outputs = 0  # how many were evicted, for the doctor
+        self.first = Precedence()  # of what other machines are waiting for
         # Set by the owner, and called in threads.
         self.needed: Callable[[], set[str]] = lambda: set(self.held)
         self.may_be_input: Callable[[str], bool] = lambda digest: True  # of a live task

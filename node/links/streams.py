@@ -44,12 +44,12 @@ from node.loop import NO_NEWS, Loop, clock
 from records.compat import NamedTuple, Protocol
 
 PIECE_BYTES = 16 << 10  # 2 s at 64 kbit/s: a silence that makes no node suspect
-PIECE_BYTES_MAX = 257 << 10  # a quarter of a block, on a link that has shown 20 Mbit/s
+PIECE_BYTES_MAX = 257 << 10  # a quarter of a block, on a link that has shown 10 Mbit/s
 AHEAD_BYTES = 1 << 20  # of small pieces, gathered for one trip to the event loop
 # This fills 1 Gbit/s even if a busy node answers after 30 ms.
 WINDOW_BYTES_MAX = 16 * PIECE_BYTES_MAX
 QUICK_S = 0.2  # a window that was read in less time grows
-WINDOW_MEMORY_S = 10.0  # how long a window that was reached is trusted
+WINDOW_MEMORY_S = 30.0  # how long a window that was reached is trusted
 # A smaller and quicker burst may have fitted a buffer, and says nothing about the link.
 BURST_BYTES_MIN, BURST_S_MIN = 256 << 10, 0.05
 USUAL_BYTES_S = 11.9e6  # 100 Mbit/s, for a link that has not been timed
@@ -295,7 +295,7 @@ class Stream:
     def _flush(self) -> None:
         """Send as much of `out` as the window allows."""
         window = self._window
-        size = min(max(window // 4, PIECE_BYTES), PIECE_BYTES_MAX)
+        size = min(max(window // 2, PIECE_BYTES), PIECE_BYTES_MAX)
         start = self._sent
         began = clock()
         while self._is_open and (self.out or self._is_ending):

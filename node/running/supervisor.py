@@ -254,7 +254,7 @@ class Supervisor:
         running = [each for each in self._living() if each.paused_at is None]
         if running:
             youngest_s = min(execution.running_s for execution in running)
-            wait_s = min(max(youngest_s / 4, SAMPLE_FIRST_S), SAMPLE_MOST_S)
+            wait_s = min(max(youngest_s / 2, SAMPLE_FIRST_S), SAMPLE_MOST_S)
             planned = self._loop.timers.get(self._start_sample, float("inf"))
             self._loop.timers[self._start_sample] = min(planned, clock() + wait_s)
 

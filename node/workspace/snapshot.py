@@ -67,6 +67,7 @@ OWN_LIST_BYTES, SHARED_LIST_BYTES = 200_000, 20_000
 ROW_BYTES = 90  # in such a list, besides the name
 BATCH_BYTES_MIN, BATCH_BYTES_MAX = 16 << 20, 64 << 20  # a batch grows with the total
 BATCHED_BYTES_MIN = 32 << 20  # less is read in a moment
+ENOUGH_TASKS = 8  # to begin with; the others wait while their programs are packed
 READ_ATTEMPTS = 3  # for a small file that is being written, such as a log
 
 
@@ -259,6 +260,8 @@ class Snapshot:
             if self.in_place is not None:
                 self.in_place.store()
             yield [inputs[paths] for paths in batch]
+            if is_split and len(inputs) > ENOUGH_TASKS:
+                self._contents.first.give_way()
 
     def _is_worth_splitting(self, tasks: Sequence[Sequence[str]]) -> bool:
         entries = [self._entries[path] for path in set().union(*tasks)]

@@ -45,6 +45,7 @@ USAGES_MAX = 200  # that are remembered
 PAGES_BYTES_MAX = 256 << 20  # of one usage, before compression
 FOLDERS_MAX = 2000
 PACKS_MAX = 6  # of one usage; then all but the first are merged
+URGENT_S = 15.0  # for which an add waits with its later inputs
 PIECES_MIN = 4  # fewer are fetched when they are needed
 WASTE_SHARE, WASTE_BYTES = 0.1, 1 << 19  # a pack with more of both unused is replaced
 
@@ -184,7 +185,8 @@ class PackLibrary:
         is_idle: Callable[[], bool] | None,
     ) -> str:
         size = PAGE_BYTES * sum(map(count, masks.values()))
-        with self._contents.part(size) as part:
+        urgent = self._contents.first.taken(0 if is_idle else URGENT_S)
+        with urgent, self._contents.part(size) as part:
             for piece in pack:
                 if is_idle is not None and not is_idle():
                     raise InterruptedError("the machine has other work")

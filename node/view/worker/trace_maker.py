@@ -28,7 +28,7 @@ TYPES_MAX = 8  # of values, for each of which one run is recorded as a precedent
 # Before the first step, the run's results leave and a tiny job ends. After the last,
 # the leader decides.
 PAUSE_S = 0.3
-BUDGET_S = 2.0  # between two looks at a budget that is too small
+BUDGET_S = 5.0  # between two looks at a budget that is too small
 
 
 class TraceMaker:

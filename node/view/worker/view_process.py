@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     )
 
 RECEIVE_BYTES = 1 << 16
-PING_S, PINGS_MISSED_MAX = 1.0, 12  # Pings are counted, since a machine may be asleep.
+PING_S, PINGS_MISSED_MAX = 3.0, 3  # Pings are counted, since a machine may be asleep.
 REAP_S = 0.01
 CANNOT_START = "the view's server cannot start; see the log"
 ENDED = "the view's server has ended"
