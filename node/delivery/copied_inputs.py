@@ -18,7 +18,7 @@ from node.delivery.destination import has_entry
 from node.delivery.staging import StagedEntry
 
 _APPENDS = re.compile(r">>|\btee\s+-\w*a|[-=,]append\b")
-_COPIES = re.compile(r"(?<![\w.-])(?:cp|cat|dd|install|rsync)\s")
+COPIES = re.compile(r"(?<![\w.-])(?:cp|cat|dd|install|rsync)\s")
 
 
 def is_copied_input(arrival: Arrival, staged: StagedEntry, added_ns: int) -> bool:
@@ -48,7 +48,7 @@ def _sources(arrival: Arrival, result: str) -> Iterator[str]:
     line = arrival.origin.line
     names = result.split("/")
     for path in arrival.origin.named:
-        if names[-1] in line and _COPIES.search(line):
+        if names[-1] in line and COPIES.search(line):
             yield path
         for folder in path, os.path.dirname(path):
             for start in range(len(names)):

@@ -18,7 +18,7 @@ import time
 from contextlib import closing, contextmanager, suppress
 from enum import Enum
 from functools import partial
-from typing import Callable, Iterable, Iterator, Sequence
+from typing import Callable, Iterable, Iterator, Mapping, Sequence
 
 from leoronic.inputs.file_status import is_touched_since
 from leoronic.inputs.tree import real_path, view_root
@@ -36,6 +36,7 @@ from node.delivery import single_copies
 from node.delivery.conflicts import Origin
 from node.delivery.destination import DeliverySite
 from node.delivery.directory_thread import DirectoryThread, Steps
+from node.delivery.equal_inputs import EqualInput, find_equal_inputs
 from node.delivery.journal import OUTSIDE
 from node.delivery.outside import gathered, outside_notes, permitted_part
 from node.delivery.placing import ResultPlacement
@@ -101,6 +102,17 @@ class DeliveryRequest(NamedTuple):
     was_blocked: bool = False
     # Another run of the task has written outside on this machine, and one could again.
     may_rerun_here: bool = False
+
+
+class Route(NamedTuple):
+    """How the large contents of a result reach their places."""
+
+    is_fetched: bool = False  # into the store first
+    is_moved: bool = False  # They leave the store with their delivery.
+    equal_inputs: Mapping[str, EqualInput] = {}  # These need not travel.
+
+
+DIRECTLY = Route()
 
 
 class Deliveries:
@@ -183,14 +195,14 @@ class Deliveries:
     async def _deliver_here(
         self, request: DeliveryRequest, small: Source | None
     ) -> DeliveryOutcome:
-        is_moved = await self._prefetch(request, has_manifest=small is not None)
+        route = await self._prefetch(request, small)
         if request.directory not in self._threads:
             forget = partial(self._threads.pop, request.directory)
             self._threads[request.directory] = DirectoryThread(self._loop, forget)
         try:
             thread = self._threads[request.directory]
             return await thread.run(
-                request.origin.run, self._place(request, small, is_moved)
+                request.origin.run, self._place(request, small, route)
             )
         except RuntimeError:  # No thread can be started just now.
             return DeliveryOutcome(DeliveryStatus.UNREACHABLE)
@@ -198,29 +210,34 @@ class Deliveries:
             contents = [request.manifest, *request.large]
             self._contents.release(digest for _, digest in contents)
 
-    async def _prefetch(self, request: DeliveryRequest, has_manifest: bool) -> bool:
-        """Fetch the contents into the store, where that helps.
-
-        Returns whether they are to leave the store with their delivery.
-        """
-        wanted = list(request.large)
-        if not has_manifest:
-            wanted.insert(0, request.manifest)
+    async def _prefetch(self, request: DeliveryRequest, small: Source | None) -> Route:
+        """Fetch the contents into the store, where that helps."""
+        wanted = [*([request.manifest] if small is None else []), *request.large]
         if not wanted:
-            return False
+            return DIRECTLY
         size = sum(size for size, _ in wanted)
+        job_bytes = self._count_job_bytes(request, size)
+
+        def choose() -> Route:
+            route = Route(*self._choose_route(request, size, job_bytes))
+            if small is None or not request.overwrite:
+                return route
+            manifest = _result_in(small, request)
+            equal = find_equal_inputs(request.directory, manifest, request.origin)
+            return route._replace(equal_inputs=equal)
+
         try:
-            is_fetched, is_moved = await self._loop.in_thread(
-                self._choose_route, request, size, self._count_job_bytes(request, size)
+            route = await self._loop.in_thread(choose)
+        except (OSError, BadManifest):  # `_place` reports it.
+            return DIRECTLY
+        for size, digest in wanted if route.is_fetched else ():
+            is_delivered = not request.overwrite and self._contents.originals.has(
+                digest
             )
-        except OSError:
-            return False
-        if not is_fetched:
-            return is_moved
-        for size, digest in wanted:
-            if request.overwrite or not self._contents.originals.has(digest):
+            is_equal = digest in route.equal_inputs and not request.origin.is_needed
+            if not (is_delivered or is_equal):
                 await self._transfers.find(digest, size, request.holders[0], True)
-        return is_moved
+        return route
 
     def _count_job_bytes(self, request: DeliveryRequest, size: int) -> int:
         """Add a result's size to its job's total, and return that total."""
@@ -248,13 +265,13 @@ class Deliveries:
         return has_room and contents.shares_disk_with(request.directory), True
 
     def _place(
-        self, request: DeliveryRequest, source: Source | None, is_moved: bool = False
+        self, request: DeliveryRequest, source: Source | None, route: Route = DIRECTLY
     ) -> Steps[DeliveryOutcome]:
         """In the directory's thread: place a result, unless a disk is away."""
         try:
             with closing(DiskHold()) as hold:
                 hold.add(_disks_of(request, [request.directory]))
-                outcome = yield from self._try_placing(request, source, is_moved, hold)
+                outcome = yield from self._try_placing(request, source, route, hold)
                 if outcome.status is DeliveryStatus.DELIVERED:
                     hold.check()
                 else:
@@ -271,7 +288,7 @@ class Deliveries:
         self,
         request: DeliveryRequest,
         source: Source | None,
-        is_moved: bool,
+        route: Route,
         hold: DiskHold,
     ) -> Steps[DeliveryOutcome]:
         """Place a result, and add the disks that it touches to a hold."""
@@ -291,7 +308,8 @@ class Deliveries:
                 placement = ResultPlacement(
                     self._site, top, manifest, request.origin, request.overwrite
                 )
-                if is_moved:
+                staging.equal_inputs = route.equal_inputs
+                if route.is_moved:
                     staging.link = partial(single_copies.link_stored, self._contents)
                 with self._referring_to_files(request, manifest, placement):
                     # If this fails, --mirror must keep the files that were moved there.
@@ -369,6 +387,7 @@ class Deliveries:
         with self._staging(request, "outside", beside.disks) as staging:
             self._stale.remove_of_result(root, part, origin, staging)
             staging.link = beside.link
+            staging.equal_inputs = beside.equal_inputs
             try:
                 yield from placement.steps(staging)
             finally:

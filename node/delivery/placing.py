@@ -57,6 +57,7 @@ from node.delivery.destination import (
 )
 from node.delivery.directories import Directories
 from node.delivery.directory_thread import Steps
+from node.delivery.equal_inputs import EqualInput
 from node.delivery.in_place import (
     InPlace,
     clean_up,
@@ -114,6 +115,8 @@ class ResultPlacement:
         self.obstacle = ""  # the first of the problems that may pass by itself
         self.files = arrival.files
         self._directories = Directories(arrival)
+        self._removals = Removals(arrival)
+        self._moved: list[StagedEntry] = []  # not written, since inputs can be renamed
         self._times: dict[str, int] = {}
         self._now_ns = time.time_ns()  # by the destination's clock once we have written
         self._skew_ns: int | None = None  # of a file server's clock against ours
@@ -161,6 +164,9 @@ class ResultPlacement:
             with self._noting_problems(each.entry):
                 with arrival.site.locked(each.destination):
                     self._commit(each, staging)
+        for each in () if self.obstacle else self._moved:
+            with self._noting_problems(each.entry):
+                self._move(each, staging)
         self._finish(entries)
         self._note_lists(entries)
         yield arrival.changed_folders
@@ -197,7 +203,7 @@ class ResultPlacement:
         def order(entry: Entry) -> tuple[int, bool]:  # A database precedes its log.
             return -entry.path.count("/"), bool(sqlite_files.database_of(entry.path))
 
-        removals = Removals(self._arrival)
+        removals = self._removals
         for entry in sorted(entries, key=order):
             with self._noting_problems(entry):
                 if entry.kind is Kind.REMOVED and self._arrival.overwrite:
@@ -341,8 +347,24 @@ class ResultPlacement:
             arrival.record(entry, destination, "")
             arrival.note_placed(destination)
             return []
+        staged = StagedEntry(entry, temporary, destination, is_behind_link)
+        source = staging.equal_inputs.get(entry.digest)
+        if source and self._is_move(source, staged):
+            self._moved.append(staged)
+            return []
         self._write(entry, temporary, staging)
-        return [StagedEntry(entry, temporary, destination, is_behind_link)]
+        return [staged]
+
+    def _is_move(self, source: EqualInput, staged: StagedEntry) -> bool:
+        entry = staged.entry
+        full = staged.destination
+        return (
+            not (entry.base or os.path.lexists(full) or sqlite_files.logs_beside(full))
+            and not sqlite_files.database_of(full)
+            and os.stat(os.path.dirname(full)).st_dev == source.status.st_dev
+            and all(each.entry.digest != entry.digest for each in self._moved)
+            and self._removals.may_rename(source, entry)
+        )
 
     def _may_be_there(self, entry: Entry, destination: str) -> bool:
         """Return whether an equal file at its destination is enough for an entry.
@@ -501,6 +523,19 @@ class ResultPlacement:
             staging.placed(staged.temporary)
         if status is not None or arrival.earlier:
             clean_up(staged.temporary)
+
+    def _move(self, staged: StagedEntry, staging: Staging) -> None:
+        """Rename an input, or write the result after all if anything has changed."""
+        entry = staged.entry
+        source = staging.equal_inputs[entry.digest]
+        if not self._removals.rename(source, entry, staged.destination):
+            try:
+                self._write(entry, staged.temporary, staging)
+            except ContentUnavailable:  # Other files may have been replaced by now.
+                raise OSError(f"{source.path} changed while it was moved") from None
+            sync_all([staged.temporary])
+            with self._arrival.site.locked(staged.destination):
+                self._commit(staged, staging)
 
     def _write_hard_linked(
         self, staged: StagedEntry, action: Action, status: os.stat_result

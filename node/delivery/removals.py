@@ -9,6 +9,8 @@ With --mirror, a name is removed at home only if all of this holds:
    link's stand-in, only the link goes.
 5. No process has it open for writing.
 
+If the task has only moved the file, it is renamed instead of being copied and removed.
+
 Everything here may block, so it runs in a thread.
 """
 
@@ -16,13 +18,18 @@ from __future__ import annotations
 
 import os
 import stat
+from contextlib import suppress
 
+from leoronic.inputs.file_status import signature
 from leoronic.inputs.tree import real_path
 from node.contents import confinement, sqlite_files
 from node.contents.filesystem import status_of
 from node.contents.manifest import Entry, Kind, Reach, parents
 from node.contents.spelling import respell
 from node.delivery.arrival import Arrival
+from node.delivery.destination import link_to_free_name
+from node.delivery.equal_inputs import EqualInput
+from node.disk import discard
 
 
 class Removals:
@@ -60,6 +67,38 @@ class Removals:
                 arrival.note(f"{arrival.shown(entry.path)} was not removed here: {why}")
             else:
                 arrival.changed_folders.add(os.path.dirname(full))
+
+    def may_rename(self, source: EqualInput, result: Entry) -> bool:
+        """Return whether a removed input, as it is, could become a new result."""
+        arrival = self._arrival
+        full = source.path
+        entry = arrival.manifest.entries.get(os.path.relpath(full, arrival.top))
+        if not (entry and entry.kind is Kind.REMOVED and arrival.origin.mirror):
+            return False
+        status = status_of(full)
+        return (
+            status is not None
+            and signature(status) == signature(source.status)
+            and (status.st_nlink, status.st_mtime_ns) == (1, result.time_ns)
+            and stat.S_IMODE(status.st_mode) == result.mode
+            and real_path(full) == full
+            and not any(map(self._hides_contents, parents(entry.path)))
+            and not self._objection(entry, full, is_behind_link=False)
+            and not (arrival.placed.find(full) or arrival.writers(full, status))
+        )
+
+    def rename(self, source: EqualInput, result: Entry, destination: str) -> bool:
+        """Place a result by renaming that input; return whether that was possible."""
+        arrival = self._arrival
+        with arrival.site.locked(source.path), suppress(OSError):
+            if self.may_rename(source, result) and not os.path.lexists(destination):
+                arrival.keep_version(source.path, source.status, is_leaving=False)
+                arrival.record(result, destination, "")
+                _rename_or_leave(source.path, destination)
+                arrival.changed_folders.add(os.path.dirname(source.path))
+                arrival.note_placed(destination)
+                return True
+        return False
 
     def _hides_contents(self, path: str) -> bool:
         """Return whether a directory's own entry accounts for all that was in it."""
@@ -103,3 +142,12 @@ class Removals:
         else:
             os.rmdir(full)
         return ""
+
+
+def _rename_or_leave(source: str, destination: str) -> None:
+    if link_to_free_name(source, destination):
+        try:
+            discard(source)
+        except OSError:  # Its folder is read-only, and the two must not be one file.
+            os.unlink(destination)
+            raise

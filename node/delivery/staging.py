@@ -9,15 +9,18 @@ from __future__ import annotations
 import os
 from contextlib import closing, suppress
 from hashlib import sha256
-from typing import BinaryIO, Callable, Generator, Iterable
+from typing import TYPE_CHECKING, BinaryIO, Callable, Generator, Iterable, Mapping
 
 from node.contents.disk_presence import DiskHold, room_at
 from node.contents.filesystem import PART_PREFIX, create_private, write_all
 from node.contents.manifest import BadManifest, Entry, Kind, Manifest
 from node.delivery.syncing import SYNC_EACH_MAX
-from node.disk import discard, no_space, start_flushing
+from node.disk import PIECE_BYTES, discard, no_space, open_unblocked, start_flushing
 from node.errors import FileChanged, words
 from records.compat import NamedTuple
+
+if TYPE_CHECKING:
+    from node.delivery.equal_inputs import EqualInput
 
 Pieces = Generator[bytes, None, None]
 # Given a digest, yields each copy of that content that is worth trying.
@@ -68,6 +71,7 @@ class Staging:
         # Given a digest and a path, links the stored content there instead of copying
         # it, and returns whether it could.
         self.link: Callable[[str, str], bool] = lambda digest, path: False
+        self.equal_inputs: Mapping[str, EqualInput] = {}  # by digest
         self.disks = DiskHold()  # of the destination
         # After a full disk, a file is not even fetched until it fits.
         self.checks_room = False
@@ -113,6 +117,9 @@ class Staging:
     def stage_content(self, digest: str, path: str) -> None:
         """Write a content, from the first node that has an intact copy."""
         self._changed = ""
+        equal = self.equal_inputs.get(digest)
+        if equal and self._write(_pieces_at(equal.path), digest, path):
+            return
         if not any(self._write(copy, digest, path) for copy in self._copies(digest)):
             raise ContentUnavailable(digest, self._changed)
 
@@ -162,6 +169,11 @@ def create_temporary(path: str) -> BinaryIO:
     except FileExistsError:  # left by a crash, and perhaps linked to its final name
         os.unlink(path)
         return create_private(path)
+
+
+def _pieces_at(path: str) -> Pieces:
+    with open_unblocked(path) as file:
+        yield from iter(lambda: file.read(PIECE_BYTES) or b"", b"")
 
 
 def _inline(manifest: Manifest, entry: Entry) -> Pieces:
