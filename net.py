@@ -54,7 +54,7 @@ SEND_BUFFER_BYTES = 64 << 10  # fills 100 Mbit/s with a round trip of 5 ms
 WAITING_BYTES_MAX = 4 << 20  # a peer further behind is dropped, and catches up later
 SMALL_BYTES = 1000  # a stream's answer up to this size does not wait behind files
 EARLY_BYTES = 160 << 10  # of a stream go before later parts; a view's chunk fits
-READ_BYTES = 320 << 10  # at a time; a stream's longest piece fits
+READ_BYTES = 576 << 10  # at a time; a stream's longest piece fits
 # Before Linux 4.19, a socket that waits for more than its buffer holds may not wake.
 _LINUX = [int(number) for number in re.findall("[0-9]+", os.uname().release)[:2]]
 WAKE_BYTES_MAX = READ_BYTES if _LINUX >= [4, 19] else 1

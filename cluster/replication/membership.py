@@ -414,7 +414,7 @@ class Membership:
         Each free core waits for the leader, so a slow one delays all others.
         """
         may_lead = self.term < TERM_MAX and not self.facts["stopping"]
-        return may_lead and _pace(leader) > FASTER * _pace(self.facts)
+        return may_lead and _speed_ratio(self.facts, leader) > FASTER
 
     def _raise_ballot(self) -> None:
         self.term = min(self.term + 1, TERM_MAX)
@@ -480,10 +480,15 @@ def _machine_marks(facts: Facts) -> set[tuple[str, str]]:
     return marks
 
 
-def _pace(facts: Facts) -> float:
-    """Return the pace of a node's own process, which uses one core at most."""
-    processor = facts["processor"]
-    return processor.pace / min(processor.share * max(facts["cores"], 1), 1.0)
+def _speed_ratio(ours: Facts, theirs: Facts) -> float:
+    """Compare two nodes' own processes, each of which uses one core at most.
+
+    Processors of one model differ only by their quotas, whatever their timings.
+    """
+    our, their = ours["processor"], theirs["processor"]
+    ratio = 1.0 if our.model and our.model == their.model else their.pace / our.pace
+    our_share = min(our.share * max(ours["cores"], 1), 1.0)
+    return ratio * our_share / min(their.share * max(theirs["cores"], 1), 1.0)
 
 
 def in_order(addresses: Iterable[str]) -> list[str]:

@@ -10,7 +10,7 @@ so the leader orders each copy, in this order of urgency:
 3. Spreading: to all other comrades, when nothing more urgent is under way. In time any
    single comrade can finish the queue.
 
-contents/precautions.py says when 2 and 3 are worth their cost.
+precautions.py says when 2 and 3 are worth their cost.
 
 Inputs of finished tasks are not copied. When a holder is lost, its contents count as
 missing, and are copied again. lost_inputs.py deals with those that no node has.

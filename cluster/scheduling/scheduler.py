@@ -29,7 +29,6 @@ from typing import Callable, Iterable, Iterator, Mapping, Sequence
 
 from cluster.contents.inheritance import parents_of
 from cluster.contents.inventory import Inventory
-from cluster.contents.precautions import Precautions
 from cluster.frames import Ballot, Facts
 from cluster.owner import NEVER
 from cluster.scheduling import ranges, streaks
@@ -49,6 +48,7 @@ from cluster.scheduling.eligibility import (
 )
 from cluster.scheduling.end_times import EndTimes, is_open_ended
 from cluster.scheduling.pairing import Pairing
+from cluster.scheduling.precautions import Precautions
 from cluster.scheduling.spare_room import SpareRoom
 from cluster.scheduling.speeds import Speeds
 from cluster.scheduling.waiting_groups import OwnerGroups, WaitingGroup, job_for_turns
@@ -86,7 +86,7 @@ class Scheduler(Backlog):
         self.speeds = Speeds()
         self.room = SpareRoom(self)
         self.end_times = EndTimes(self)
-        self.precautions = Precautions(self)
+        self.precautions = Precautions(self, self.end_times, self.room)
         # A task's key -> since when it has been overtaken.
         self.passed: dict[str, float] = {}
         # The latest worker that is not permanent. The next one will have its software.

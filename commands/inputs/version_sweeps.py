@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 ANSWER_S = 30.0  # A sweep looks at every kept file.
 REST_S, REST_FACTOR = 0.25, 50  # between sweeps, which may take a fiftieth of the time
 REST_S_MAX = 60.0
+BUSY_S = 3.0  # ... plus this while tasks wait
 LOOK_S = 1.0  # at the calls that may add tasks, since their ends set no event
 SPANS_MAX = 2000  # in one request, which must fit a frame; later ones are joined
 FOREVER_NS = 2**63 - 1
@@ -91,7 +92,7 @@ class VersionSweeps:
         queue = control.role.core.queue
         try:
             while True:
-                await loop.sleep(rest_s)
+                await loop.sleep(rest_s + BUSY_S * control.role.core.are_tasks_waiting)
                 began = loop.clock()
                 count = self._deliveries[node]
                 before = queue.version, _listings(control)

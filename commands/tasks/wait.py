@@ -272,7 +272,6 @@ async def _follow(
     printer = printing.continued(call, remaining, streams, start)
     call.bookmark.place = lambda: _position(remaining, failures, notes, printer)
     is_batching = False
-    silent = 0
     lost_workers: set[str] = set()
     while remaining:
         notes.summary.watch()
@@ -282,10 +281,7 @@ async def _follow(
         leaves_gap = is_given_up and bool(streams) and record.state is State.WAITING
         is_finished = (is_given_up and not leaves_gap) or not is_awaited(core, record)
         printer = printer or printer_of(record)
-        printer.follows_failure = bool(failures)
-        printer.is_likely_silent = silent >= SILENT_TASKS
-        if notes.has_same_errors(record):
-            printer.skip_errors()
+        notes.prepare(printer, record, follows_failure=bool(failures))
         has_printed = await printer.print_more(record)
         if printer.lost_with:
             await _follow_remade(call, remaining, printer, lost_workers)
@@ -294,7 +290,6 @@ async def _follow(
         is_all_printed = printer.is_complete or (is_unchanged and not has_printed)
         is_finished &= is_given_up or not is_awaited(core, record)
         if is_finished and is_all_printed:
-            silent = 0 if printer.has_printed else silent + 1
             remaining.drop_last()
             notes.report(record, printer)
             printer = None
@@ -382,10 +377,16 @@ class Notes:
         self._spoiled: Record | None = None  # A replaced run of it is in the output.
         self._outside: list[str] = []  # the first new files outside the directory
         self._outside_count = 0
+        self._silent = 0  # tasks in a row without output
 
-    def has_same_errors(self, record: Record) -> bool:
-        """Return whether a task has failed with the very stderr of an earlier one."""
-        return bool(self._errors) and _errors_of(record) in self._errors
+    def prepare(
+        self, printer: OutputPrinter, record: Record, follows_failure: bool
+    ) -> None:
+        """Tell a task's printer what the earlier tasks have shown."""
+        printer.follows_failure = follows_failure
+        printer.is_likely_silent = self._silent >= SILENT_TASKS
+        if self._errors and _errors_of(record) in self._errors:
+            printer.skip_errors()
 
     def flaws(self) -> list[str]:
         """Return what is wrong with the output that has been printed."""
@@ -425,6 +426,7 @@ class Notes:
 
     def report(self, record: Record, printer: OutputPrinter) -> None:
         """Print what delivery has renamed, kept or left out of a finished task."""
+        self._silent = 0 if printer.has_printed else self._silent + 1
         self._avoidances.note(record)
         self.programs.note(record)
         self.summary.note(record)

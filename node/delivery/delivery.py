@@ -36,11 +36,17 @@ from node.delivery import single_copies
 from node.delivery.conflicts import Origin
 from node.delivery.destination import DeliverySite
 from node.delivery.directory_thread import DirectoryThread, Steps
-from node.delivery.equal_inputs import EqualInput, find_equal_inputs
+from node.delivery.equal_inputs import find_equal_inputs
 from node.delivery.journal import OUTSIDE
 from node.delivery.outside import gathered, outside_notes, permitted_part
 from node.delivery.placing import ResultPlacement
-from node.delivery.staging import ContentUnavailable, Pieces, Staging, prefix_of
+from node.delivery.staging import (
+    ContentUnavailable,
+    EqualInput,
+    Pieces,
+    Staging,
+    prefix_of,
+)
 from node.delivery.stale_temporaries import StaleTemporaries
 from node.delivery.syncing import sync_all
 from node.disk import free_bytes

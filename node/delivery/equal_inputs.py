@@ -18,14 +18,7 @@ from node.contents.manifest import Entry, Kind, Manifest
 from node.delivery.conflicts import Origin
 from node.delivery.copied_inputs import COPIES
 from node.delivery.destination import has_entry, has_log
-from records.compat import NamedTuple
-
-
-class EqualInput(NamedTuple):
-    """A file that has had the contents of a result, and its status before the hash."""
-
-    path: str
-    status: os.stat_result
+from node.delivery.staging import EqualInput
 
 
 def find_equal_inputs(

@@ -57,7 +57,6 @@ from node.delivery.destination import (
 )
 from node.delivery.directories import Directories
 from node.delivery.directory_thread import Steps
-from node.delivery.equal_inputs import EqualInput
 from node.delivery.in_place import (
     InPlace,
     clean_up,
@@ -67,7 +66,7 @@ from node.delivery.in_place import (
 from node.delivery.journal import Provenance
 from node.delivery.removals import Removals
 from node.delivery.repository_change import RepositoryChange, by_repository, set_apart
-from node.delivery.staging import ContentUnavailable, StagedEntry, Staging
+from node.delivery.staging import ContentUnavailable, EqualInput, StagedEntry, Staging
 from node.delivery.syncing import sync_all
 from node.delivery.writers import Writer
 from node.disk import discard

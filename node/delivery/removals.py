@@ -28,7 +28,7 @@ from node.contents.manifest import Entry, Kind, Reach, parents
 from node.contents.spelling import respell
 from node.delivery.arrival import Arrival
 from node.delivery.destination import link_to_free_name
-from node.delivery.equal_inputs import EqualInput
+from node.delivery.staging import EqualInput
 from node.disk import discard
 
 

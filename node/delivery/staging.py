@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from contextlib import closing, suppress
 from hashlib import sha256
-from typing import TYPE_CHECKING, BinaryIO, Callable, Generator, Iterable, Mapping
+from typing import BinaryIO, Callable, Generator, Iterable, Mapping
 
 from node.contents.disk_presence import DiskHold, room_at
 from node.contents.filesystem import PART_PREFIX, create_private, write_all
@@ -18,9 +18,6 @@ from node.delivery.syncing import SYNC_EACH_MAX
 from node.disk import PIECE_BYTES, discard, no_space, open_unblocked, start_flushing
 from node.errors import FileChanged, words
 from records.compat import NamedTuple
-
-if TYPE_CHECKING:
-    from node.delivery.equal_inputs import EqualInput
 
 Pieces = Generator[bytes, None, None]
 # Given a digest, yields each copy of that content that is worth trying.
@@ -46,6 +43,13 @@ class StagedEntry(NamedTuple):
     temporary: str
     destination: str
     is_behind_link: bool  # a link at home leads there
+
+
+class EqualInput(NamedTuple):
+    """A file that has had the contents of a result, and its status before the hash."""
+
+    path: str
+    status: os.stat_result
 
 
 def prefix_of(name: str) -> str:

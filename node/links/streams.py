@@ -44,10 +44,10 @@ from node.loop import NO_NEWS, Loop, clock
 from records.compat import NamedTuple, Protocol
 
 PIECE_BYTES = 16 << 10  # 2 s at 64 kbit/s: a silence that makes no node suspect
-PIECE_BYTES_MAX = 257 << 10  # a quarter of a block, on a link that has shown 10 Mbit/s
+PIECE_BYTES_MAX = 513 << 10  # half of a block, on a link that has shown 20 Mbit/s
 AHEAD_BYTES = 1 << 20  # of small pieces, gathered for one trip to the event loop
 # This fills 1 Gbit/s even if a busy node answers after 30 ms.
-WINDOW_BYTES_MAX = 16 * PIECE_BYTES_MAX
+WINDOW_BYTES_MAX = 8 * PIECE_BYTES_MAX
 QUICK_S = 0.2  # a window that was read in less time grows
 WINDOW_MEMORY_S = 30.0  # how long a window that was reached is trusted
 # A smaller and quicker burst may have fitted a buffer, and says nothing about the link.

@@ -37,6 +37,7 @@ ENCRYPTED = b"\x17\x03\x03"  # the type and version of every encrypted record
 PLAIN_BYTES_MAX = 16 << 10  # in one record
 RECORD_BYTES_MAX = PLAIN_BYTES_MAX + 256  # RFC 8446, section 5.2
 RECORD_EXTRA_BYTES = RECORD_HEAD.size + 17  # with its inner type and its tag
+STEP_BYTES = 4 * PLAIN_BYTES_MAX  # encrypted at once; OpenSSL's buffer never shrinks
 CONTEXTS_KEPT = 16  # a client's and a server's for each cookie that a node accepts
 X509_V_FLAG_NO_CHECK_TIME = 1 << 21  # The module ssl lacks the name.
 
@@ -95,9 +96,12 @@ class TlsSession:
 
     def encrypt(self, *parts: bytes) -> bytes:
         """Return the records for some bytes. They must be sent in this order."""
-        for plain in filter(None, parts):
-            self.tls.write(plain)
-        return self._output.read()
+        records = []
+        for plain in map(memoryview, parts):
+            for at in range(0, len(plain), STEP_BYTES):
+                self.tls.write(plain[at : at + STEP_BYTES])
+                records.append(self._output.read())
+        return b"".join(records)
 
     def lacking(self, plain_bytes: int) -> int:
         """Return how much must arrive at least, for so many more plain bytes."""

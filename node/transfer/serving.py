@@ -126,14 +126,16 @@ class ContentServer:
         digest = request.digest
         until = self._loop.clock() + COMING_S
         path = self._store.contents.path(digest)
+        originals = self._store.contents.originals
         while True:
             download = self.downloads.get(digest)
+            if originals.has(digest) and digest not in self._store.contents.held:
+                return map(plain, originals.pieces(digest))
             if await self._store.disk.submit(os.path.exists, path):
                 packed = download.packed if download else PackedCopy()
                 packed = self._packed.get(digest, packed)
                 self.keep_packed(digest, packed)
                 return self._read(request, packed, None)
-            originals = self._store.contents.originals
             if await self._store.disk.submit(originals.knows, digest):
                 return map(plain, originals.pieces(digest))
             if not request.is_coming:

@@ -4,8 +4,9 @@ import pytest
 
 from records.ways import Way
 from tests.support.clusters.every_way import in_ways
-from tests.support.clusters.large_data import Gate, library, stored
+from tests.support.clusters.large_data import SMALL_LIMIT, Gate, library, stored
 
+SETTINGS_OF_NODES = SMALL_LIMIT
 MAP = "mkdir -p done; leoronic_map --no-copy"
 
 

@@ -102,6 +102,14 @@ def test_only_a_much_slower_leader_is_relieved(pace, share, cores, leader):
     assert not view.may_grant()
 
 
+@pytest.mark.parametrize("pace, share, leader", [(3, 1, C), (0.5, 0.5, A)])
+def test_only_quotas_count_between_processors_of_one_model(pace, share, leader):
+    view = View(c="a")
+    view.tell(processor=view.facts["processor"]._replace(model="E8400"))
+    view.hear(C, ballot=ballot_of(9, C), processor=["E8400", pace, share, ""], cores=1)
+    assert view.ballot == ballot_of(9 + (leader == A), leader)
+
+
 @pytest.mark.parametrize("term, is_stopping", [(9, True), (TERM_MAX, False)])
 def test_a_comrade_that_cannot_lead_follows_a_slow_leader(term, is_stopping):
     view = View(c="a")

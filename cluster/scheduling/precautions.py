@@ -14,17 +14,14 @@ None of this limits seven-field tasks, or an add that waits for its copies (D10)
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from cluster.owner import NEVER
 from cluster.scheduling import move_costs
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.end_times import LONG_S, is_movable
-from cluster.scheduling.pairing import Pairing
+from cluster.scheduling.eligibility import FIT
+from cluster.scheduling.end_times import LONG_S, EndTimes, is_movable
+from cluster.scheduling.pairing import Pairing, RuleContext
+from cluster.scheduling.spare_room import SpareRoom
 from records.record import Record
-
-if TYPE_CHECKING:
-    from cluster.scheduling.scheduler import Scheduler
 
 CHEAP_SHARE, TRACE_SHARE = 0.01, 0.02  # of a job's time, on each machine
 TRACED_BYTE_S = 7e-8  # of processor time at each end, for a byte of a program
@@ -33,10 +30,10 @@ TRACED_BYTE_S = 7e-8  # of processor time at each end, for a byte of a program
 class Precautions:
     """The answers for one comrade's jobs, each given by one of its tasks."""
 
-    def __init__(self, scheduler: Scheduler) -> None:
-        self._scheduler = scheduler
-        self._times = scheduler.end_times
-        self._room = scheduler.room
+    def __init__(self, context: RuleContext, times: EndTimes, room: SpareRoom) -> None:
+        self._context = context
+        self._times = times
+        self._room = room
 
     def _are_due(self, record: Record, now: float) -> bool:
         forecast = self._times.with_caller(record, now)
@@ -44,7 +41,7 @@ class Precautions:
 
     def is_attended(self, record: Record, now: float) -> bool:
         """Return whether the user is expected to stay until a job's end."""
-        workers = self._scheduler.workers.values()
+        workers = self._context.workers.values()
         is_awaited = any(record.label.name in worker.attended for worker in workers)
         return is_awaited and self._times.with_caller(record, now) is not None
 
@@ -52,7 +49,7 @@ class Precautions:
         """Return how much of a job's programs a worker may fetch for a trace."""
         if not self._are_due(record, now):
             return 0
-        caller = self._scheduler.caller_of(record)
+        caller = self._context.caller_of(record)
         if caller is None or not self.is_attended(record, now):
             return NEVER
         pace = max(map(self._pace, (worker, caller)))
@@ -60,12 +57,12 @@ class Precautions:
 
     def wants_copy(self, record: Record, now: float) -> bool:
         """Return whether a task's inputs should get a spare copy now."""
-        scheduler = self._scheduler
-        caller = scheduler.caller_of(record)
+        context = self._context
+        caller = context.caller_of(record)
         if caller and record.needs.reads_in_place:
             if not caller.disk_faults.keys().isdisjoint(record.disks):
                 return False  # Each copy would fail.
-        is_awaited = any(worker.is_securing for worker in scheduler.workers.values())
+        is_awaited = any(worker.is_securing for worker in context.workers.values())
         return self._room.allows_second_copy(record, now) and (
             is_awaited or (self._is_timely(record, now) and self._helps(record, now))
         )
@@ -78,26 +75,25 @@ class Precautions:
         data = record.needs.data
         if not (data.is_large and data.divisible):
             return self._are_due(record, now)
-        is_tried = data.divisible[0] in self._scheduler.inputs.is_mostly_read
-        is_copied = len(self._scheduler.inventory.holders(data.divisible[0])) > 1
+        is_tried = data.divisible[0] in self._context.inputs.is_mostly_read
+        is_copied = len(self._context.inventory.holders(data.divisible[0])) > 1
         return (is_tried or is_copied) and self._times.is_long(record, now)
 
     def _helps(self, record: Record, now: float) -> bool:
         """Return whether copies could let the caller leave before the job's end."""
-        scheduler = self._scheduler
+        context = self._context
         forecast = self._times.forecast(record, now)
         if forecast is None:
             return True
         caller = forecast.caller
-        workers = scheduler.workers.values()
-        others = [w for w in workers if w is not caller and scheduler.fits(w, record)]
+        pairings = (Pairing(context, w, record, now) for w in context.workers.values())
+        others = [p for p in pairings if p.worker is not caller and p.passes(FIT)]
         if not others:
             return self.is_cheap(record, caller, now)
         is_attended = self.is_attended(record, now)
         if is_attended and now < forecast.history.began_at + LONG_S:
-            cold = (w for w in others if w.is_open and not forecast.is_warm(w))
-            pairings = (Pairing(scheduler, worker, record, now) for worker in cold)
-            if any(map(move_costs.lacks_programs, pairings)):
+            cold = (p for p in others if not forecast.is_warm(p.worker))
+            if any(p.worker.is_open and move_costs.lacks_programs(p) for p in cold):
                 return False
         is_large = record.needs.data.is_large and self._times.with_caller(record, now)
         if not (is_large or is_attended):
@@ -116,4 +112,4 @@ class Precautions:
 
     def _pace(self, worker: Worker) -> float:
         """Return the time that a second of work takes from all of a machine's cores."""
-        return self._scheduler.speeds.processor_pace(worker.name) / max(worker.cores, 1)
+        return self._context.speeds.processor_pace(worker.name) / max(worker.cores, 1)
