@@ -45,7 +45,6 @@ from records.record import LIVING, UNFINISHED, Phase, Record, Run, State
 LONG_S = 30.0  # during a longer job, its caller's machine may well be switched off
 SETTLING_S = 10.0  # a younger job seems longer than it is, since all caches are cold
 JUDGING_S = 0.5  # between two estimates of that length
-CAUTION = 1.1  # a slower worker must be in time even if it takes this much longer
 OVERDUE_S = 600.0  # a run may never end after this, if no task like it has finished
 # A worker that is held back is reviewed after REVIEW_S, or after REVIEW_SHARE of the
 # job's age if that is longer.
@@ -298,8 +297,7 @@ class EndTimes:
         if forecast is None:
             waiting = max(context.groups.count, 1)
         else:
-            is_slower = forecast.pace(worker) > forecast.pace(forecast.caller)
-            end_s = end_s * (CAUTION if is_slower else 1) - TIE_S
+            end_s -= TIE_S
             waiting += forecast.history.further * forecast.caller.is_full()
             bound = sum([w.cores * (end_s // forecast.task_s(w)) for w in others])
             if bound < min(waiting, allowed):

@@ -20,6 +20,7 @@ from records.record import Record
 from records.ways import Way
 
 FASTER = 1.25  # smaller differences in speed are ignored
+CAUTION = 1.1  # a slower worker must be in time even if it takes this much longer
 PREPARING_S = 2.0  # a run that has not started after this counts as running
 SENDING_SHARE = 0.25  # of the first run's age, which sending another task may take
 
@@ -181,7 +182,9 @@ class Forecast:
         saved_s = max(self.task_s(self.caller), left_s)
         saved_s *= 1.0 if self.is_measured else SENDING_SHARE
         gain = 1 - self._sending_s(pairing) / saved_s
-        return Outlook(self._move_s(pairing), task_s / gain if gain > 0 else NEVER)
+        margin = CAUTION if self.pace(worker) > self.pace(self.caller) else 1.0
+        task_s = margin * task_s / gain if gain > 0 else NEVER
+        return Outlook(margin * self._move_s(pairing), task_s)
 
     def _move_s(self, pairing: Pairing) -> float:
         """Return how long it takes to get a task to a worker, and its results home."""

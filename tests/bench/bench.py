@@ -37,6 +37,7 @@ from tests.bench import (
     last_task,
     library,
     pieces,
+    placement_rules,
     pools,
     real_jobs,
     views,
@@ -560,6 +561,7 @@ ON_BARE_MACHINES = {
 LONG = {
     "pools": lambda: pools.measure(options.rounds),
     "growth": growth.measure,
+    "placement_rules": placement_rules.measure,
     **ON_BARE_MACHINES,
 }
 DOWNLOADS = {

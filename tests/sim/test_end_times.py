@@ -129,7 +129,8 @@ def test_what_two_tasks_each_have_shown_is_known_after_a_restart():
     world.play("kill a; kill b; kill c; 1 start a; start b; start c")
     world.run(2)
     world.meet()
-    assert world.map(12, "2 0", name="second") < 7.5
+    assert world.map(12, "2 0", name="second") < 9
+    assert set(begun(world)[6:]) == {"a", "c"}
 
 
 def test_inputs_stay_at_home_in_a_short_job_unless_an_add_waits_for_their_copies():
