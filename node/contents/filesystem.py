@@ -128,6 +128,12 @@ def remove_tree(top: str) -> None:
             pending.append(path)
 
 
+def empty_directory(top: str) -> None:
+    """Remove all that is in a directory, which costs less than making a new one."""
+    for path in _remove_files(top):
+        remove_tree(path)
+
+
 def _remove_files(directory: str) -> list[str]:
     """Remove all but the subdirectories of a directory, and return those."""
     subdirectories = []

@@ -89,6 +89,8 @@ class Journal:
         self._database: sqlite3.Connection | None = None
         self._added = 0
         self._process = os.urandom(8)
+        self._abandonments = 0
+        self._tidy = "", 0  # a directory without abandoned rows, and that count then
 
     def at(self, path: str) -> Delivered | None:
         """Return the last delivery to a path."""
@@ -186,6 +188,7 @@ class Journal:
         """Leave the removal of its temporary files to a later delivery."""
         statement = "UPDATE staging SET process = '' " + OF_DELIVERY
         self._query(statement, [os.fsencode(directory), prefix, self._process], tuple)
+        self._abandonments += 1
 
     def forget_staging(self, directory: str, prefix: str, folder: str) -> None:
         """Record that a later delivery has removed them from a folder."""
@@ -198,11 +201,17 @@ class Journal:
 
     def abandoned_staging(self, directory: str) -> list[tuple[str, str]]:
         """Return the prefixes and folders that were left, also by earlier processes."""
-        return self._query(
+        state = directory, self._abandonments
+        if state == self._tidy:
+            return []
+        rows = self._query(
             "SELECT prefix, folder FROM staging WHERE directory = ? AND process != ?",
             [os.fsencode(directory), self._process],
             lambda row: (str(row[0]), os.fsdecode(cast(bytes, row[1]))),
         )
+        if not rows and self._database is not None:  # Otherwise the query has failed.
+            self._tidy = state
+        return rows
 
     def close(self) -> None:
         """Close the database. It is opened again when it is needed."""

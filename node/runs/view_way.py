@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Iterable, Sequence
 
 from node import program
 from node.contents.delivery_notes import listed
-from node.contents.filesystem import remove_tree
+from node.contents.filesystem import empty_directory
 from node.contents.manifest import Entry, InodeFate, Item, Kind
 from node.contents.repositories import root_of
 from node.running.interfaces import (
@@ -381,7 +381,7 @@ class ViewWay:
             collected = directory.store(run, changes, capture)
         finally:
             if run.folder:
-                remove_tree(workspace.path)
+                empty_directory(workspace.path)
         difference = f"{sign} in a view" if sign else ""
         return collected._replace(void=final or collected.void, difference=difference)
 

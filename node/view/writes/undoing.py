@@ -70,7 +70,7 @@ class WriteUndoer:
         return state
 
     def undo(self, folder: str) -> bool | None:
-        """Move a task's writes into a new folder, and return whether it made any.
+        """Move a task's writes into an empty folder, and return whether it made any.
 
         None means that no task may follow. The writes are then still in the view.
         """
@@ -135,8 +135,9 @@ class WriteUndoer:
             if any(each.startswith(path + "/") for each, _ in new)
         ]
         folders = sorted([*old, *(each for each in new if stat.S_ISDIR(each[1][0]))])
-        for path in (folder, *(f"{folder}/{path}" for path, _ in folders)):
-            os.mkdir(path, 0o700, dir_fd=scratch)
+        self._claim(folder)
+        for path, _ in folders:
+            os.mkdir(f"{folder}/{path}", 0o700, dir_fd=scratch)
         for path, status in new:
             if stat.S_ISREG(status.st_mode):
                 kept = f"{folder}/{path}"
@@ -144,6 +145,18 @@ class WriteUndoer:
         for path, status in folders:
             os.chmod(f"{folder}/{path}", stat.S_IMODE(status.st_mode), dir_fd=scratch)
             os.utime(f"{folder}/{path}", ns=_times(status), dir_fd=scratch)
+
+    def _claim(self, folder: str) -> None:
+        """Make a folder, or take the one that the node has emptied after a batch."""
+        try:
+            os.mkdir(folder, 0o700, dir_fd=self._scratch)
+        except FileExistsError:
+            fd = os.open(folder, os.O_RDONLY | os.O_NOFOLLOW, dir_fd=self._scratch)
+            try:
+                if os.listdir(fd):
+                    raise
+            finally:
+                os.close(fd)
 
     def _remove(self, new: list[tuple[str, os.stat_result]]) -> None:
         """The current directory is the view's. An error makes the run void."""
