@@ -32,9 +32,7 @@ from records.estimates import Estimate
 from records.needs import File
 
 # A link takes another transfer while it carries fewer transfers and bytes than these.
-OVERLAPS = ((4, 16 << 20), (8, 2 << 20))
-# While only a few tasks wait, it matters more that each file arrives soon.
-LAST_TASKS, LAST_OVERLAPS = 8, ((2, 16 << 20), (8, 2 << 20))
+OVERLAPS = ((3, 16 << 20), (8, 2 << 20))
 SAFETY_SHARE = 0.25  # of the transfers on a link, for the second copies of a long job
 RECEIPT_S = 5.0  # an order that is not confirmed by then was lost
 RETRY_FIRST_S, RETRY_MOST_S = 1.0, 120.0
@@ -264,10 +262,7 @@ class CopyOrders:
             has_share = sum(t.is_second for t in link) >= SAFETY_SHARE * len(link)
             return urgency is Urgency.DUE and not has_share
         sizes = [t.travel.size for t in link if t.urgency <= urgency]
-        limits = (
-            OVERLAPS if self._scheduler.groups.count > LAST_TASKS else LAST_OVERLAPS
-        )
-        return any(len(sizes) < count and sum(sizes) < size for count, size in limits)
+        return any(len(sizes) < count and sum(sizes) < size for count, size in OVERLAPS)
 
     def _may_go_directly(self, size: int, source: Worker, target: Worker) -> bool:
         return (

@@ -6,8 +6,7 @@ where it runs. Nothing is remembered: each round assigns the first waiting tasks
 Programs go first. For the inputs, a round has two passes: one for the cores that are
 idle now, and one for the tasks that will follow on each worker. In each pass:
 
-1. A worker claims tasks whose inputs it has or is receiving. The node on which the
-   inputs originated claims last, since it can run any of the others just as well.
+1. A worker claims tasks whose inputs it has or is receiving.
 2. Each unclaimed task goes to the worker with unfilled cores to which the fewest bytes
    would travel. Tasks that have not been copied anywhere go first.
 """
@@ -220,18 +219,12 @@ class PrefetchRound:
             workers = map(self._workers.__getitem__, self._unfilled)
             complete = [w.writer for w in workers if not self._missing(task, w)]
         unfilled = [writer for writer in complete if writer in self._unfilled]
-        unfilled.sort(key=lambda w: (self._is_origin(w, task), -self._unfilled[w]))
+        unfilled.sort(key=lambda w: -self._unfilled[w])
         for writer in unfilled:
             if self._would_run(self._workers[writer], task.record):
                 self._claim(self._workers[writer], task.record)
                 return True
         return False
-
-    def _is_origin(self, writer: str, task: Candidate) -> bool:
-        holdings = (self._scheduler.inventory.copies(f.digest) for f in task.files)
-        return all(
-            writer in copies and not copies[writer].source for copies in holdings
-        )
 
     def _missing(self, task: Candidate, worker: Worker) -> list[File]:
         files: Sequence[File] = task.files
