@@ -52,6 +52,11 @@ class Quota:
                 limit = self._disk / f"blkio.throttle.{way}_{unit}_device"
                 limit.write_text(f"{device} {most}")
 
+    def double_weight(self):
+        """Let it have its whole quota even on one core with a smaller machine."""
+        name, usual = ("cpu.weight", 100) if IS_UNIFIED else ("cpu.shares", 1024)
+        (self._path / name).write_text(str(2 * usual))
+
     def used_s(self):
         """Return the processor time of all its processes so far."""
         if IS_UNIFIED:

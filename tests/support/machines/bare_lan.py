@@ -140,6 +140,8 @@ class UserMachine(netlab.Machine):
         self.prefix += [f"{quotas.MOUNT if setup.share else ':'}; {setup.mounts}"]
         if setup.share:
             self.quota = quotas.Quota(self.space, setup.share)
+            if setup.is_caller:
+                self.quota.double_weight()
             if setup.has_slow_disk:
                 self.quota.slow_down_disk(self.user_home)
             self.prefix[:0], self.env["LEORONIC_CORES"] = self.quota.prefix, "1"
