@@ -93,6 +93,7 @@ class CopyOrders:
         self._dispatch = dispatch
         self._owner = owner
         self.under_way: dict[str, dict[str, Transfer]] = {}  # by digest, then target
+        scheduler.ordered = self.under_way
         self.ended = 0  # how many transfers have
         self._receipts: dict[tuple[str, str], float] = {}  # digest, target -> deadline
         self._sending: dict[str, list[Transfer]] = {}  # by the writer of each uplink

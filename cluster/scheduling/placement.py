@@ -38,6 +38,7 @@ from records.record import Record, State
 ROUND_S = 0.01  # the least time between two rounds ...
 TASK_S = 0.0003  # ... plus this for each task examined, to leave the loop time for more
 CALM_S = 2.0  # between two rounds without a cause, while all cores are busy
+SPREAD_S = 3.0  # between two attempts to spread, while nothing moves
 BATCH = 100  # tasks examined in one round, for second copies and for each spreading
 STARVED_PER_TASK = 10  # A look at so many lost contents costs as much as one at a task.
 COPIES = 2  # of each input, on comrades (D10)
@@ -72,7 +73,7 @@ class Placement:
         self._yielding: dict[object, bool] = {}  # by kind of task, until `_again_at`
         self._met: object = None  # the demand, if the last round left nothing to order
         self._versions: tuple[int, ...] = ()  # of what the last round was based on
-        self._not_before = 0.0
+        self._not_before = self._spread_at = 0.0
         self._ended = 0  # transfers, when the to-do lists were last worked through
         self._again_at = NEVER
         self._inputs.bulky_listeners.append(self._on_bulky)
@@ -118,8 +119,7 @@ class Placement:
         if is_due or self._ended != transfers.ended:
             self._ended = transfers.ended
             self._work_through(self._unsafe, self._copy_once)
-            for writer, todo in () if transfers.is_urgent() else self._unspread.items():
-                self._work_through(todo, partial(self._spread, self._comrades[writer]))
+            self._spread_all()
         self._lost.review(owner.now)
         self._not_before = owner.now + ROUND_S + TASK_S * examined
         has_work = self._unsafe or any(self._unspread.values()) or self._lost.since
@@ -161,12 +161,13 @@ class Placement:
         if comrades.keys() != self._comrades.keys():
             tasks = self._inputs.bulky if len(comrades) > 1 else {}
             self._ended = -1
+            self._spread_at = 0.0
             self._unsafe = deque(tasks)
             self._unspread = {writer: deque(tasks) for writer in comrades}
         self._comrades = comrades
 
     def _on_bulky(self, key: str) -> None:
-        self._again_at = 0.0
+        self._again_at = self._spread_at = 0.0
         if len(self._comrades) > 1:
             for todo in (self._unsafe, *self._unspread.values()):
                 todo.append(key)
@@ -186,16 +187,17 @@ class Placement:
         keys.sort(key=lambda key: live[key].state is not State.WAITING)
         kept = []
         blocked = []
-        costly = set()  # jobs
+        closed: dict[str, CopyOutcome] = {}  # jobs whose other tasks would fare alike
         busy = 0
         for key in keys:
-            if (live[key].label or key) in costly or self._yields(live[key]):
-                blocked.append(key)
-                continue
-            outcome = attempt(key) if busy < BUSY_MAX else CopyOutcome.BUSY
-            busy += outcome is CopyOutcome.BUSY
-            if outcome is CopyOutcome.COSTLY:
-                costly.add(live[key].label or key)
+            job = live[key].label or key
+            outcome = CopyOutcome.BUSY if busy == BUSY_MAX else closed.get(job)
+            if outcome is None:
+                is_yielding = self._yields(live[key])
+                outcome = CopyOutcome.BLOCKED if is_yielding else attempt(key)
+                busy += outcome is CopyOutcome.BUSY
+                if outcome in (CopyOutcome.BUSY, CopyOutcome.COSTLY):
+                    closed[job] = outcome
             if outcome in (CopyOutcome.BLOCKED, CopyOutcome.COSTLY):
                 blocked.append(key)
             elif outcome is not CopyOutcome.DONE:
@@ -286,6 +288,15 @@ class Placement:
             )
 
         return sorted(ranked[min(ranked)], key=load) if ranked else []
+
+    def _spread_all(self) -> None:
+        now = self._owner.now
+        if now < self._spread_at or self.transfers.is_urgent():
+            return
+        for writer, todo in self._unspread.items():
+            self._work_through(todo, partial(self._spread, self._comrades[writer]))
+        has_more = self.transfers.under_way or self._again_at <= now
+        self._spread_at = now if has_more else now + SPREAD_S
 
     def _spread(self, worker: Worker, key: str) -> CopyOutcome:
         """See to it that one comrade has each large input of a task."""

@@ -91,6 +91,8 @@ class Scheduler(Backlog):
         self.passed: dict[str, float] = {}
         # The latest worker that is not permanent. The next one will have its software.
         self.last_temporary: Worker | None = None
+        # By digest: where copies are under way, which a busy node reports late.
+        self.ordered: Mapping[str, Iterable[str]] = {}
         self._by_lasting_id: dict[str, Worker] = {}
         self._grants = 0  # counts run keys (D8)
 
@@ -361,7 +363,7 @@ class Scheduler(Backlog):
                 continue
             has_any = True
             turn = self.groups.turn_of(record)
-            copies = min(len(inventory.copies(file.digest)) for file in files)
+            copies = min(self._count_copies(file.digest) for file in files)
             if (copies == 1 and turn == first_turn) or record.key == worker.kept_for:
                 yield record
             elif Pairing(self, worker, record, now).passes(HISTORY):
@@ -372,6 +374,9 @@ class Scheduler(Backlog):
             current = {s: v for s, v in worker.fruitless_scans.items() if v == versions}
             worker.fruitless_scans = {**current, shape: versions}
         yield from (record for _, _, record in sorted(copied))
+
+    def _count_copies(self, digest: str) -> int:
+        return len({*self.inventory.copies(digest), *self.ordered.get(digest, ())})
 
     def should_try_another(self, worker: Worker, record: Record, now: float) -> bool:
         """Return whether a task failed on a worker, and waits for a different one."""

@@ -44,7 +44,8 @@ from node.loop import NO_NEWS, Loop, clock
 from records.compat import NamedTuple, Protocol
 
 PIECE_BYTES = 16 << 10  # 2 s at 64 kbit/s: a silence that makes no node suspect
-PIECE_BYTES_MAX = 513 << 10  # half of a block, on a link that has shown 20 Mbit/s
+# Half of a block, in a window that shows 10 Mbit/s. Streams usually share their link.
+PIECE_BYTES_MAX, FAST_WINDOW_BYTES = 513 << 10, 512 << 10
 AHEAD_BYTES = 1 << 20  # of small pieces, gathered for one trip to the event loop
 # This fills 1 Gbit/s even if a busy node answers after 30 ms.
 WINDOW_BYTES_MAX = 8 * PIECE_BYTES_MAX
@@ -295,7 +296,8 @@ class Stream:
     def _flush(self) -> None:
         """Send as much of `out` as the window allows."""
         window = self._window
-        size = min(max(window // 2, PIECE_BYTES), PIECE_BYTES_MAX)
+        is_fast = window >= FAST_WINDOW_BYTES
+        size = PIECE_BYTES_MAX if is_fast else max(window // 2, PIECE_BYTES)
         start = self._sent
         began = clock()
         while self._is_open and (self.out or self._is_ending):

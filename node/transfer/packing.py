@@ -81,7 +81,7 @@ class Upload:
     def _packed(self, block: Block) -> Block:
         if block.kind != PLAIN or block.size < BYTES_MIN:
             return block
-        if self._skipped < min(self._plain - 1, SKIPPED_MAX):
+        if self._skipped < min(self._plain, SKIPPED_MAX):
             self._skipped += 1
             return block
         block = packed(block, self._stream.link_bytes_s)
