@@ -32,7 +32,7 @@ from records.estimates import Estimate
 from records.needs import File
 
 # A link takes another transfer while it carries fewer transfers and bytes than these.
-OVERLAPS = ((3, 16 << 20), (8, 2 << 20))
+OVERLAPS = ((4, 16 << 20), (8, 2 << 20))
 SAFETY_SHARE = 0.25  # of the transfers on a link, for the second copies of a long job
 RECEIPT_S = 5.0  # an order that is not confirmed by then was lost
 RETRY_FIRST_S, RETRY_MOST_S = 1.0, 120.0

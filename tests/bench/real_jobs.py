@@ -4,7 +4,8 @@
     REAL_JOBS="songs:200 photos:150:eight build:lua" REAL_WAYS="parallel cold" bash ...
 
 A row is a job of real_inputs.py, its number of tasks, and perhaps one of LANS. The ways
-are `alone`, `parallel`, `cold` and `warm`: a second job, with other inputs.
+are `alone`, `parallel`, `cold` and `warm`: a second job, with other inputs. The way
+`leaving` has --notify, and ends when the laptop may be switched off.
 
 This needs root. The machines are those of builds.py. The other tool's machines have the
 laptop's programs, and Leoronic's have only Python and empty caches. Every task does
@@ -16,14 +17,17 @@ import re
 import shlex
 import shutil
 import subprocess
+import time
 from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
+from commands.following.progress import MAY_LEAVE
 from tests.bench import builds, testbed
 from tests.bench.builds import HELPER, LAPTOP
 from tests.bench.laptop import loop_of
 from tests.bench.machine_shares import Shares, TaskRun
 from tests.bench.real_inputs import JOBS, write_inputs
+from tests.support.faults.lan_faults import on_a_terminal
 from tests.support.machines import netlab
 from tests.support.machines.bare_lan import BARE, CALLER, HOST, Setup, bare_lan
 
@@ -127,6 +131,20 @@ def measure_way(lan, way, job, numbers, command):
     return results
 
 
+def measure_leaving(lan, job, numbers):
+    laptop, folder = lan.first, lan.first.folder("leaving")
+    write_inputs(folder, job, numbers)
+    laptop.own(folder)
+    values = " ".join(map(str, numbers))
+    command = f"leoronic_map --notify true {shlex.quote(job.line)} -- {values}"
+    began, shown = time.monotonic(), b""
+    with on_a_terminal(laptop, command + "; echo The end.", folder) as screen:
+        while not (MAY_LEAVE.encode() in shown or b"The end." in shown):
+            shown += os.read(screen, 4096)
+    when = "never, in" if b"The end." in shown else "after"
+    print(f"  leaving: {when} {time.monotonic() - began:.1f} s", flush=True)
+
+
 def measure_map(ways, name, count, lan_name=""):
     job, machines = JOBS[name], LANS[lan_name]
     numbers, results = range(1, int(count) + 1), set()
@@ -147,7 +165,10 @@ def measure_map(ways, name, count, lan_name=""):
             if "warm" in ways:
                 others = [number + len(numbers) for number in numbers]
                 measure_way(lan, "warm", job, others, command)
-    assert len(results) == 1, "the results differ"
+    if "leaving" in ways:
+        with cluster(machines, BARE) as lan:
+            measure_leaving(lan, job, numbers)
+    assert len(results) <= 1, "the results differ"
 
 
 def measure():

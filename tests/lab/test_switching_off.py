@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from commands.following.progress import MAY_LEAVE, MUST_STAY
+from commands.following.progress import MAY_LEAVE, MUST_STAY, TO_LEAVE_SOONER
 from tests.support.clusters.nodes import Member
 from tests.support.faults.lan_faults import on_a_terminal
 from tests.support.helpers import until
@@ -42,6 +42,31 @@ def test_a_map_finishes_without_its_caller_which_is_notified_on_its_return(is_gh
         caller.restart()
         assert not list(caller.home.glob("notify/*"))
         assert told.read_text() == f"{COUNT} 0 {COUNT}\n"
+
+
+@pytest.mark.ci
+def test_a_waiting_map_gets_a_costly_trace_only_once_its_user_may_be_leaving():
+    with bare_lan(Setup(), is_drained=False) as lan:
+        caller, worker = lan.all
+        program_bytes, folder = 120_000_000, caller.folder("work")
+        caller.check(f"truncate -s {program_bytes} ~/tools/bin/figures")
+        line = "leoronic_map --name job 'figures /dev/null; sleep 2' -- {1..60}"
+
+        def advice():
+            return b" ".join(caller.sh("leoronic_why job")[2].split()).decode()
+
+        def has_helped():
+            done = [row for row in caller.rows() if row["state"] == "done"]
+            return sum(row["node"] == worker.name for row in done) >= 4
+
+        with on_a_terminal(caller, line, folder):
+            until("the worker has finished several tasks", has_helped, 120)
+            assert TO_LEAVE_SOONER in advice()
+        with on_a_terminal(caller, "leoronic_wait job", folder) as screen:
+            shown = b""
+            while MAY_LEAVE.encode() not in shown:
+                shown += os.read(screen, 4096)
+        assert "waiting" in worker.states().values()
 
 
 def test_tasks_that_each_fetch_a_file_of_their_own_need_the_caller():

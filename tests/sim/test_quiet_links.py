@@ -42,3 +42,18 @@ def test_the_ends_that_only_the_first_peer_has_heard_reach_the_next_leader(seed)
     world.play("kill a; 5 start a")
     world.run(6)
     assert world.until(lambda: is_over(world), 100)
+
+
+def test_answers_wait_for_other_frames_only_while_tasks_do():
+    world = Home(**SLOW)
+    boxes = world.node("a").replicas.boxes.values()
+    submit(world, world.tasks(10, "3 0"))
+    world.run(4)
+    assert world.until(lambda: any(box.flying for box in boxes), 5)
+    world.run(0.1)
+    assert any(box.flying for box in boxes)
+    world.run(1.2)  # A heartbeat has come.
+    assert not any(box.flying for box in boxes)
+    assert world.until(lambda: is_over(world), 100, 0.01)
+    world.run(0.2)
+    assert not any(box.flying for box in boxes)

@@ -62,9 +62,9 @@ class Killer:
         self.reach("after " + name)
         return result
 
-    def seal(self, call, codec, kind, payload):
+    def seal(self, call, codec, kind, payload, *rest):
         self._sealed += topics_of(kind, payload, self._known)
-        return call(codec, kind, payload)
+        return call(codec, kind, payload, *rest)
 
     def send(self, call, sock, data, *flags):
         """An answer to a utility begins with a letter, a frame with its length."""
