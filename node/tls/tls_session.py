@@ -97,9 +97,9 @@ class TlsSession:
     def encrypt(self, *parts: bytes) -> bytes:
         """Return the records for some bytes. They must be sent in this order."""
         records = []
-        for plain in map(memoryview, parts):
+        for plain in parts:
             for at in range(0, len(plain), STEP_BYTES):
-                self.tls.write(plain[at : at + STEP_BYTES])
+                self.tls.write(memoryview(plain)[at : at + STEP_BYTES])
                 records.append(self._output.read())
         return b"".join(records)
 
