@@ -463,6 +463,7 @@ class Sandbox:
             del waiting[:count]
         else:
             run.capture.connect(partial(slot.launch, task, own))
+        batch.shares_mounts = task.shares_mounts
         batch.execution = self.supervisor.execute(slot, batch.changed.set)
         fetched_s = batch.way.fetching_s()
         batch.execution.fetching_s = lambda: batch.way.fetching_s() - fetched_s

@@ -90,9 +90,8 @@ class Gauges:
         offer["waits"] = {
             key: round(waited[key], 1)
             for key, batch in runs.items()
-            # What it has printed may have reached the user, so it is not repeated.
             if waited[key] > max(LOOK_S, batch.age_s / 2)
-            and not batch.run.capture.out.size
+            and not batch.may_have_effects  # It would be taken back.
         }
         offer["resting"] = [key for key, each in runs.items() if self._is_resting(each)]
         incoming = self._core.inventory.incoming

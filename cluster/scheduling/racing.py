@@ -3,19 +3,18 @@
 It starts a second copy of the run that should end last, by forecast.RunTime:
 
 1. The caller's machine trusts no forecast. It copies any run on another machine, unless
-   the task is short, or that machine has shown in this job that it will be sooner.
+   the task is short.
 2. With --race, any other machine does so if its copy should end well before.
 
 Without --race the copy is sealed, and gives way to tasks. With it, a copy gets only a
 core that no waiting task could use. working/rival_runs.py decides which run counts.
 
-A run that has done little but wait for files is taken back instead, unless a sealed
-copy has shown that its job has effects.
+Where the caller's machine cannot make a sealed copy, it takes back a run that has done
+little but wait for files. That is the last resort, since the run may have had an effect.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import Iterator
 
 from cluster.frames import Ballot
@@ -116,10 +115,8 @@ class Races:
         is_due = record.needs.race and time.left_s >= FASTER * copy_s + GAIN_S
         forecast = context.end_times.forecast(record, here.now)
         if forecast and here.is_at_home and forecast.gets_copies(here):
-            is_proven = forecast.is_warm(there.worker)
-            is_sooner = is_proven and time.age_s < time.usual_s and time.left_s < copy_s
             is_short = max(copy_s, time.age_s + time.left_s) < SHORT_S
-            is_due |= not (is_sooner or is_short or is_beside(there.worker, worker))
+            is_due |= not (is_short or is_beside(there.worker, worker))
         return (
             is_due
             and here.passes(WILLING)
@@ -147,33 +144,29 @@ class Races:
         )
 
     def to_take_back(self) -> Iterator[tuple[Worker, str]]:
-        """Yield the runs that mostly wait for files, if an idle core is sooner."""
+        """Yield the runs that mostly wait for files, if their caller is sooner."""
         context = self._context
-        workers = self._context.workers.values()
         now = self._owner.now
+        workers = context.workers.values()
         runs = {key: w for w in workers for key in w.waits if key in w.runs}
-        promised: Counter[Worker] = Counter()  # idle slots
+        promised = 0  # idle slots
         for run_key, worker in sorted(runs.items()):
             record = worker.runs[run_key]
-            if not _may_take_back(record):
-                continue
             forecast = context.end_times.forecast(record, now)
-            if not forecast or context.groups.waiting(record):
+            if not forecast or forecast.caller is worker or not _may_take_back(record):
                 continue
-            if forecast.history.has_breach:  # The run may have had that effect already.
+            here = Pairing(context, forecast.caller, record, now)
+            if forecast.gets_copies(here) or forecast.history.has_breach:
                 continue
-            left_s = forecast.left_s(worker, run_key) - GAIN_S
-            for other in (w for w in workers if w is not worker):
-                here = Pairing(context, other, record, now)
-                if (
-                    (other is forecast.caller or forecast.is_warm(other))
-                    and idle_slots(here, counts_copies=True) > promised[other]
-                    and here.passes((INPUTS, *WILLING))
-                    and left_s > sum(forecast.outlook(here))
-                ):
-                    promised[other] += 1
-                    yield worker, run_key
-                    break
+            if (
+                not context.groups.waiting(record)
+                and idle_slots(here, counts_copies=True) > promised
+                and here.passes((INPUTS, *WILLING))
+                and forecast.left_s(worker, run_key) - GAIN_S
+                > sum(forecast.outlook(here))
+            ):
+                promised += 1
+                yield worker, run_key
 
 
 def _may_be_copied(record: Record, run_key: str) -> bool:

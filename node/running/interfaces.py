@@ -90,6 +90,7 @@ class PreparedRun(NamedTuple):
     workspace: str = ""  # in a view: where the node sees the files of `directory`
     followers: Sequence[str] = ()  # the commands of the next runs, to start likewise
     tools: Container[str] = ()  # programs that those may start without a bash
+    shares_mounts: bool = False  # It may write straight to its caller's files.
 
 
 class FinishedRun(NamedTuple):

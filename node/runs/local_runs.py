@@ -66,8 +66,14 @@ class RunBatch:
         self.followers: list[LocalRun] = []  # launched, until the last run is known
         self.quick: list[tuple[LocalRun, QuickEnd]] = []  # yet to be collected
         self.execution: Execution | None = None  # once it has been launched
+        self.shares_mounts = False  # see PreparedRun; once it has been launched
         self.room = RoomLog()
         self._began_at = clock()
+
+    @property
+    def may_have_effects(self) -> bool:
+        """Whether the user could tell that it has run, if it were repeated."""
+        return self.shares_mounts or self.run.capture.out.size > 0
 
     @property
     def age_s(self) -> float:

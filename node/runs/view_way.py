@@ -274,6 +274,7 @@ class ViewWay:
             executables={} if is_callers else task.executables,
             view=view,
             workspace=task.directory,
+            shares_mounts=self._session.job.shares_mounts,
             followers=list(map(_as_typed, followers)),
             tools=dict(submitter.builds)
             if submitter and submitter.is_tools_only

@@ -107,6 +107,15 @@ def test_a_run_that_waits_for_files_is_taken_back_if_it_may_repeat(name, may_rep
     assert taken_back(world) == may_repeat == (took_s < 7)
 
 
+def test_no_run_is_taken_back_for_an_idle_helper():
+    world = Home(programs=200 * MB, b=1, c=1)
+    world.warm_at[world.machines["b"]] = 0
+    world.offer("a", draining=True)
+    world.run(1)
+    world.map(3, "1 0")
+    assert "c" in begun(world) and not taken_back(world)
+
+
 def test_programs_arrive_before_the_grant_and_leave_the_laptop_once():
     world, pack = Home(link=WIFI, b=1, c=1), file("pack", 10 * MB)
     world.hosts["a"].process.store(pack.digest, pack.size)

@@ -125,7 +125,8 @@ def test_a_borrowed_node_gets_no_view_and_a_miss_sends_the_task_home():
     histories = [runs(world, record) for record in job(world)]
     borrowed = [run for history in histories for run in history if run[0] == "x"]
     assert set(borrowed) == {("x", Way.PLAIN, Lack.FILE)}
-    assert max(map(len, histories)) == 2
+    unsealed = ([r for r in t.runs.values() if not r.is_sealed] for t in job(world))
+    assert max(map(len, unsealed)) == 2
 
 
 def without_caller(command):

@@ -64,7 +64,8 @@ class KnownJob:
         self.is_local = False  # This node sees the same files as the submitter.
         self.mount_points: list[str] = []  # of the disks that its add has noted
         self._mounts_version = 0  # for which its view is planned
-        self.shared_disks: list[NotedDisk] = []  # Its runs write straight to these.
+        self.shares_mounts = False  # Its runs may write straight to its caller's files.
+        self.shared_disks: list[NotedDisk] = []  # those that its line writes to
         self.entries: dict[str, Entry] = {}  # for dummies, made once
         self.withheld = WithheldInputs()  # for a plain workspace at home
         self.amendment = Amendment({})  # for views; that of the latest run
@@ -74,6 +75,7 @@ class KnownJob:
         self.mount_points = [disk.point for disk in disks]
         self._mounts_version = mounts_version()
         shared = dict(mount_sources().items() & self.index.scope.mounts.items())
+        self.shares_mounts = bool(shared)
         self.shared_disks = [d for d in disks if d.use >= DIRECT and d.point in shared]
 
     @property

@@ -280,8 +280,7 @@ class ViewKeeper:
             claim = JobClaim(file, record.label, since_ns, disks=disks)
             job = self._jobs.setdefault(key, self._new_job(record, index, claim))
             job.is_local = submitter.site == abilities.site()
-            if disks:
-                job.note_mounts(disks)
+            job.note_mounts(disks)
         job = self._jobs[key] = self._jobs.pop(key)
         for old in list(self._jobs)[:-JOBS_MAX]:
             del self._jobs[old]
