@@ -8,8 +8,7 @@ where, and whether it can start now.
    A ghost for which that has failed, as behind a firewall, is spared it for a while.
 2. A link carries one large transfer at a time, so that the first task can start early.
    Small ones overlap, to hide the round trips between them. A transfer does not wait
-   for less urgent ones, and no spare copy starts on a link that is feeding a worker,
-   except that the second copies of a long job get SAFETY_SHARE.
+   for less urgent ones, and no spare copy starts on a link that is feeding a worker.
    Sizes are those that travel, after compression or as differences.
 3. The node on which a content originated sends it once. Every later copy comes from a
    node that has it or is still receiving it, so a shared file flows down a chain.
@@ -33,7 +32,6 @@ from records.needs import File
 
 # A link takes another transfer while it carries fewer transfers and bytes than these.
 OVERLAPS = ((4, 16 << 20), (8, 2 << 20))
-SAFETY_SHARE = 0.25  # of the transfers on a link, for the second copies of a long job
 RECEIPT_S = 5.0  # an order that is not confirmed by then was lost
 RETRY_FIRST_S, RETRY_MOST_S = 1.0, 120.0
 PAUSE_S = 0.5  # after a failure, a node is sent nothing else for this long
@@ -48,9 +46,8 @@ class Urgency(IntEnum):
     """Why a content is copied; the smallest is the most urgent."""
 
     FEED = 0  # a worker is about to run a task that needs it
-    DUE = 1  # only one comrade has it, and its job is long
-    SECOND = 2  # only one comrade has it (D10)
-    SPREAD = 3  # so that any single comrade could finish the queue
+    SECOND = 1  # only one comrade has it (D10)
+    SPREAD = 2  # so that any single comrade could finish the queue
 
 
 class Transfer(NamedTuple):
@@ -62,7 +59,6 @@ class Transfer(NamedTuple):
     route: tuple[Hop, ...]
     is_direct: bool = False
     is_cancelled: bool = False
-    is_second: bool = False  # Whatever its urgency, it makes a content safe.
     travel: Estimate = Estimate(UNKNOWN_SIZE, "")
 
 
@@ -239,29 +235,22 @@ class CopyOrders:
                 and self._has_room(self._receiving.get(receiver, []), urgency)
                 for sender, receiver in route
             ):
-                is_second = not target.clairvoyant and self._is_unsafe(file.digest)
                 transfer = Transfer(
                     source=source.writer,
                     size=file.size,
                     urgency=urgency,
                     route=route,
                     is_direct=is_direct,
-                    is_second=is_second,
                     travel=travel,
                 )
                 self._order(file.digest, target.writer, transfer)
                 return True
         return False
 
-    def _is_unsafe(self, digest: str) -> bool:
-        workers = map(self._scheduler.workers.get, self.keepers(digest))
-        return sum(not worker.clairvoyant for worker in workers if worker) < 2
-
     def _has_room(self, link: list[Transfer], urgency: Urgency) -> bool:
         """Return whether a link that carries these transfers can take another."""
         if urgency > Urgency.FEED and any(t.urgency is Urgency.FEED for t in link):
-            has_share = sum(t.is_second for t in link) >= SAFETY_SHARE * len(link)
-            return urgency is Urgency.DUE and not has_share
+            return False
         sizes = [t.travel.size for t in link if t.urgency <= urgency]
         return any(len(sizes) < count and sum(sizes) < size for count, size in OVERLAPS)
 

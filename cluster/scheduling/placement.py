@@ -30,7 +30,7 @@ from cluster.owner import NEVER, Owner
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copy_orders import PAUSE_S, CopyOrders, Urgency
 from cluster.scheduling.lost_inputs import LostInputs
-from cluster.scheduling.prefetch import BUSY_MAX, PrefetchRound
+from cluster.scheduling.prefetch import BUSY_MAX, PrefetchRound, first_with_packs
 from cluster.scheduling.scheduler import Scheduler
 from records.needs import File
 from records.record import Record, State
@@ -98,7 +98,7 @@ class Placement:
             scheduler.queue.version,
             self._inventory.version,
         )
-        is_due = owner.is_due(self._again_at) or versions[:1] != self._versions[:1]
+        is_due = owner.is_due(self._again_at) or not self._versions
         if not (is_due or versions != self._versions):
             return
         if not owner.is_due(self._not_before):
@@ -132,15 +132,13 @@ class Placement:
         Runs of tasks that the worker added itself need none, so their keys are left
         out.
         """
-        caller_of = self._scheduler.caller_of
-        return [
+        scheduler = self._scheduler
+        return list(map(scheduler.traces.packs_of, first_with_packs(scheduler))), [
             (
-                w.writer,
-                w.is_open,
-                len(w.meets),
-                [caller_of(r) is w or k for k, r in w.runs.items()],
+                *(w.writer, w.is_open, len(w.meets), w.holds, w.free_disk),
+                [scheduler.caller_of(r) is w or k for k, r in w.runs.items()],
             )
-            for w in self._scheduler.workers.values()
+            for w in scheduler.workers.values()
         ]
 
     def reset(self) -> None:
@@ -239,11 +237,8 @@ class Placement:
         missing = [file for file in unsafe if len(comrades & keepers[file]) < wanted]
         if not missing:
             return CopyOutcome.MOVING
-        record = self._scheduler.queue.records.live[key]
-        is_long = self._scheduler.end_times.is_long(record, self._owner.now)
-        urgency = Urgency.DUE if is_long else Urgency.SECOND
         if all(
-            keepers[file] and not self.transfers.has_free_source(file, urgency)
+            keepers[file] and not self.transfers.has_free_source(file, Urgency.SECOND)
             for file in missing
         ):
             # This is usual during a prefetch, and ranking all nodes is slow.
@@ -251,7 +246,7 @@ class Placement:
         outcome = CopyOutcome.BLOCKED
         for worker in self._best_keepers(comrades, key, missing, keepers):
             lacking = [file for file in missing if worker.writer not in keepers[file]]
-            outcome = self._send(lacking, worker, urgency)
+            outcome = self._send(lacking, worker, Urgency.SECOND)
             if outcome is CopyOutcome.MOVING:
                 self._kept[worker.writer] += 1
                 break

@@ -10,7 +10,7 @@ Without --race the copy is sealed, and gives way to tasks. With it, a copy gets 
 core that no waiting task could use. working/rival_runs.py decides which run counts.
 
 Where the caller's machine cannot make a sealed copy, it takes back a run that has done
-little but wait for files. That is the last resort, since the run may have had an effect.
+little but wait for files. That is a last resort: the run may have had an effect.
 """
 
 from __future__ import annotations

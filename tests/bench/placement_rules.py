@@ -10,7 +10,7 @@ a test shows what else it is for.
 from functools import partial
 from unittest import mock
 
-from cluster.scheduling import copy_orders, end_times, forecast, move_costs, prefetch
+from cluster.scheduling import end_times, forecast, move_costs, prefetch
 from cluster.scheduling.end_times import EndTimes
 from cluster.scheduling.forecast import Forecast, JobHistory
 from cluster.scheduling.precautions import Precautions
@@ -62,7 +62,6 @@ RULES = {
     "further calls are expected": (JobHistory, "further", 0),
     "a sealed copy is not displaced": (end_times, "_would_waste_a_copy", no),
     "waiting runs are taken back": (Races, "to_take_back", always([])),
-    "a share for spare copies": (copy_orders, "SAFETY_SHARE", 0.0),
     "inputs are sent ahead": (prefetch, "AHEAD", 0),
     "no spare copies in a short job": (Precautions, "_is_timely", yes),
     "no spare copies in vain": (Precautions, "_helps", yes),

@@ -7,6 +7,7 @@ from tests.sim.contents import RATE
 from tests.sim.homes import Home
 from tests.sim.scenes import begun
 from tests.sim.test_placement import MB, is_over, records, submit
+from tests.sim.views import LARGE_TRACE_BYTES
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.medium]
 
@@ -57,7 +58,8 @@ def test_a_machine_with_nothing_to_run_takes_further_copies_only_from_another_su
         world.offer(name, draining=True)
     submit(world, world.tasks(40, "5 0", 10 * MB))
     world.run(60)
-    assert received(world)["b"] > 300 and world.network.sent["b"] < MB
+    assert received(world)["b"] > 300
+    assert world.network.sent["b"] <= 2 * LARGE_TRACE_BYTES
     world.offer("b", draining=True)
     world.run(90)
     assert (
