@@ -14,6 +14,7 @@ import pytest
 
 pytest.register_assert_rewrite("tests.support.samples.as_local")
 pytest_plugins = (
+    "tests.runner.own_mounts",
     "tests.runner.processor_time",
     "tests.runner.selection",
     "tests.support.clusters.every_way",

@@ -67,8 +67,7 @@ def top(tmp_path_factory):
 @pytest.fixture(scope="module", params=["on", "off"], ids=["views", "plain"])
 def cluster(request, top):
     """The script's node, and one with small disks that cannot see its files."""
-    has_own_mounts = os.environ.get("TESTS_MOUNTS") == os.readlink("/proc/self/ns/mnt")
-    requires.as_root(has_own_mounts, "needs the mount namespace that tests/run makes")
+    requires.own_mounts()
     env = {"LEORONIC_CORES": "1", "LEORONIC_VIEW": request.param}
     cluster = Cluster(2, first=171, env=env)
     far = cluster.nodes[1]

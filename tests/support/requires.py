@@ -8,6 +8,7 @@ import shutil
 
 import pytest
 
+from tests.runner.own_mounts import has_own_mounts
 from tests.support.helpers import CHECKOUT
 
 PACKAGES = {  # on Debian, where the name differs
@@ -59,6 +60,12 @@ def as_root(holds, reason):
         pytest.skip("needs root")
     if not holds:
         _skip(reason)
+
+
+def own_mounts():
+    """Skip the current test unless it may mount disks."""
+    __tracebackhide__ = True
+    as_root(has_own_mounts(), "needs the mount namespace that tests/run makes")
 
 
 def _skip(reason):

@@ -2,8 +2,6 @@
 
 import os
 import subprocess
-from contextlib import suppress
-from glob import glob
 
 import pytest
 
@@ -12,7 +10,7 @@ from tests.support import requires
 from tests.support.clusters.every_way import in_ways
 from tests.support.clusters.large_data import Gate, library
 from tests.support.faults.hanging_mounts import as_root_on
-from tests.support.helpers import stat_of, until
+from tests.support.helpers import until
 
 pytestmark = pytest.mark.slow
 
@@ -28,9 +26,6 @@ class UsbDisk:
         script = 'truncate -s 32M "$0"; mkfs.ext4 -q "$0"; mount -o loop "$0" "$1"'
         subprocess.check_call(["sh", "-ec", script, self._image, self.point])
         library(self.point, ["f", "sub/f"], 9 << 20)
-        number = self.point.stat().st_dev
-        self._device = b" %d:%d " % (os.major(number), os.minor(number))
-        self._caller = caller
 
     def unmount(self, *options):
         """Return what umount says."""
@@ -38,20 +33,7 @@ class UsbDisk:
         return subprocess.run(words, capture_output=True, text=True, check=False).stderr
 
     def is_released(self):
-        """A test beside this one may have copied the mount into its own namespace."""
-        if not subprocess.check_output(["losetup", "--associated", self._image]):
-            return True
-        holders = set()
-        for table in glob("/proc/[0-9]*/task/*/mountinfo"):
-            with suppress(OSError), open(table, "rb") as file:
-                if self._device in file.read():
-                    holders.add(int(table.split("/")[2]))
-        return bool(holders) and not any(map(self._is_callers, holders))
-
-    def _is_callers(self, pid):
-        while pid and pid not in self._caller.pids:
-            pid = int([*stat_of(pid), 0][1])
-        return bool(pid)
+        return not subprocess.check_output(["losetup", "--associated", self._image])
 
 
 @pytest.fixture

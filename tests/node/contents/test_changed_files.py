@@ -170,7 +170,7 @@ def test_the_answers_agree_with_the_bytes(tmp_path, kind, seeds):
 
 @pytest.mark.slow
 def test_a_disk_that_does_not_answer_is_away_and_no_change(tmp_path):
-    requires.as_root("TESTS_MOUNTS" in os.environ, "needs the mounts of tests/run")
+    requires.own_mounts()
     with disk_of_kind("sshfs", tmp_path / "disk") as disk:
         sequence = Sequence(disk, tmp_path / "state", 0)
         sequence.add_job()

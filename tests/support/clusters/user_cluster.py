@@ -124,8 +124,7 @@ class UserCluster(GhostCluster):
 @contextmanager
 def user_cluster(way, program=CHECKOUT, settings=()):
     """Start the cluster for a way. Each machine gets a copy of the program."""
-    has_own_mounts = os.environ.get("TESTS_MOUNTS") == os.readlink("/proc/self/ns/mnt")
-    requires.as_root(has_own_mounts, "needs the mount namespace that tests/run makes")
+    requires.own_mounts()
     requires.as_root(os.path.exists("/dev/fuse"), "needs FUSE")
     requires.programs(PYTHON)
     with ExitStack() as stack:

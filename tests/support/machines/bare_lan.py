@@ -151,8 +151,7 @@ class UserMachine(netlab.Machine):
 
     def _mount_disk(self, megabytes):
         """The disk lasts until the LAN is closed, in the tests' own mount namespace."""
-        is_private = os.environ.get("TESTS_MOUNTS") == os.readlink("/proc/self/ns/mnt")
-        requires.as_root(is_private, "needs the mount namespace that tests/run makes")
+        requires.own_mounts()
         requires.programs("mkfs.ext4")
         (self.top / "home").mkdir(exist_ok=True)
         with tempfile.NamedTemporaryFile(dir="/var/tmp") as image:
