@@ -11,15 +11,14 @@ this machine, the pack is not used again.
 from __future__ import annotations
 
 import os
-import threading
 from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Callable, Iterable, Iterator, Mapping, Sequence
-from weakref import WeakValueDictionary
 
 from leoronic.inputs.file_status import is_undisturbed
 from node.contents.cached_packs import PACK, CachedPacks
 from node.contents.content_store import ContentStore
+from node.disk import PathLocks
 from node.software import profile
 from node.view import entries, places
 from node.view.caller.file_source import FileSource
@@ -65,13 +64,7 @@ class PackLibrary:
         self._folder = f"{state}/views/footprints"
         self._contents = contents
         self._cached_packs = CachedPacks(state, contents)
-        # One for each usage in use, so that a hanging disk stops no other.
-        self._locks: WeakValueDictionary[str, threading.Lock] = WeakValueDictionary()
-        self._locking = threading.Lock()
-
-    def _lock_of(self, key: str) -> threading.Lock:
-        with self._locking:
-            return self._locks.setdefault(key, threading.Lock())
+        self._locks = PathLocks()  # by usage
 
     def recall(self, key: str) -> tuple[Footprint, list[str]]:
         """Return a usage's footprint, and the digests of its packs that are here."""
@@ -93,7 +86,7 @@ class PackLibrary:
 
     def learn(self, key: str, seen: Footprint) -> bool:
         """Add to a usage's footprint; return whether that has changed."""
-        with self._lock_of(key):
+        with self._locks.held(key):
             known, packs = self.recall(key)
             before = known.encode()
             known.update(seen)
@@ -116,7 +109,7 @@ class PackLibrary:
         With `is_idle`, no job is waiting. Packs with much that is unused are then
         replaced too, and the work is given up as soon as the machine has other work.
         """
-        with self._lock_of(usage.key):
+        with self._locks.held(usage.key):
             known, packs = self.recall(usage.key)
             judge = lru_cache(maxsize=None)(partial(_judge, source))
             for path, (size, _) in list(known.files.items()):
