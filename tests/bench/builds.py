@@ -4,7 +4,7 @@
     BUILD_ROWS="cost:lua speed:ninja home:20000" bash tests/run --bench builds
 
     cost    the laptop's processor time for a compile that a warm helper does
-    speed   a first build on cold, bare machines
+    speed   a first build on cold, bare machines, and a second one
     home    the time that `run` adds on one machine, in a tree of so many files
 
 Every build must give the objects of the local one, and leave nothing to do.
@@ -17,6 +17,7 @@ import subprocess
 from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
+from tests.bench.machine_shares import Shares
 from tests.support.machines import netlab
 from tests.support.machines.bare_lan import CALLER, HOST, Setup, bare_lan
 from tests.support.machines.source_packages import source_package
@@ -61,6 +62,7 @@ class Build(NamedTuple):
     seconds: float
     used_s: float  # of the laptop's processor
     objects: list
+    shares: Shares
 
 
 def fetch_sources():
@@ -79,13 +81,15 @@ def build(laptop, name, prefix, jobs):
     laptop.check(start + project.configure, top)
     line, before_s = f"{project.build} -j{jobs} >~/log 2>&1", laptop.quota.used_s()
     timed = f"TIMEFORMAT=%3R; {{ time {line} || (tail ~/log; false) >&3; }} 3>&2 2>&1"
-    seconds = float(laptop.check(start + timed, top, 3600))
+    with Shares(laptop.lan.all) as shares:
+        seconds = float(laptop.check(start + timed, top, 3600))
     used_s = laptop.quota.used_s() - before_s
     messages = laptop.check("grep ^leoronic: ~/log || :")
     assert not messages, messages
     times = laptop.check(f"{objects} stat -c %y", top)
     assert laptop.check(f"{start}{line}; {objects} stat -c %y", top, 3600) == times
-    return Build(seconds, used_s, laptop.check(f"{objects} cksum", top).splitlines())
+    sums = laptop.check(f"{objects} cksum", top).splitlines()
+    return Build(seconds, used_s, sums, shares)
 
 
 @contextmanager
@@ -124,17 +128,17 @@ def measure_cost(name):
 
 def measure_speed(name):
     with distcc_lan(LAPTOP, [HELPER] * 3) as laptop:
-        local, distcc = build(laptop, name, "", 1), build(laptop, name, "distcc", 8)
+        local = build(laptop, name, "", 1)
+        builds = {"distcc": build(laptop, name, "distcc", 8)}
     helpers, first = [Setup(share=HELPER)] * 3, CALLER._replace(share=LAPTOP)
     with bare_lan(*helpers, first=first, is_drained=False) as lan:
-        ours, rows = build(lan.first, name, RUN, 8), lan.first.rows()
-    assert ours.objects == local.objects
-    return [
-        f"alone {local.seconds:.1f} s",
-        f"distcc {local.seconds / distcc.seconds:.2f}",
-        f"run {local.seconds / ours.seconds:.2f}",
-        f"{sum(r['node'] != lan.first.name for r in rows)} of {len(rows)} elsewhere",
-    ]
+        for way in "cold", "warm":
+            ours = builds[way] = build(lan.first, name, RUN, 8)
+            assert ours.objects == local.objects
+            lines = ours.shares.lines(ours.shares.queued_runs())
+            print(f"  {way}: {ours.seconds:.1f} s", *lines, sep="\n    ", flush=True)
+    cells = (f"{k} {local.seconds / each.seconds:.2f}" for k, each in builds.items())
+    return [f"alone {local.seconds:.1f} s", *cells]
 
 
 def tree_of(laptop, count):

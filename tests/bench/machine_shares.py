@@ -42,6 +42,12 @@ class Shares:
         self.seconds = time.time() - self._began
         self._after = list(map(counters_of, self._machines))
 
+    def queued_runs(self):
+        """Return the runs in the laptop's queue that started during the block."""
+        rows = self._machines[0].rows()
+        runs = (TaskRun(r["node"], r["started"], r["cpu_seconds"]) for r in rows)
+        return [run for run in runs if 0 <= run.started - self._began <= self.seconds]
+
     def speed(self, runs):
         """Return the tasks' processor time, in multiples of what the laptop has.
 

@@ -104,11 +104,8 @@ def ssh_lan(machines):
         yield lan, f"parallel --will-cite --ssh '{ssh}' -S {logins} --workdir ."
 
 
-def task_runs(laptop, output, earlier):
-    """Return the runs that TIMED has printed, or those after a node's `earlier`."""
-    if laptop.is_up():
-        rows = laptop.rows()[earlier:]
-        return [TaskRun(r["node"], r["started"], r["cpu_seconds"]) for r in rows]
+def timed_runs(output):
+    """Return the runs that TIMED has printed."""
     found = re.findall(r"(?m)^task (\S+) (\S+) (\S+) (\S+)$", output)
     return [TaskRun(name, float(at), float(u) + float(s)) for name, at, u, s in found]
 
@@ -121,7 +118,7 @@ def measure_way(lan, way, job, numbers, command):
     command = command.replace("VALUES", "{%d..%d}" % (numbers[0], numbers[-1]))
     with Shares([laptop] if way == "alone" else lan.all) as shares:
         output = laptop.check(f"{command} 2>&1", folder, TIMEOUT_S)
-    runs = task_runs(laptop, output, numbers[0] - 1)
+    runs = shares.queued_runs() if laptop.is_up() else timed_runs(output)
     print(f"  {way}: {shares.speed(runs):.2f}, in {shares.seconds:.1f} s")
     print(*("    " + line for line in shares.lines(runs)), sep="\n", flush=True)
     results = laptop.check("cksum *.out", folder)
@@ -173,7 +170,7 @@ def measure_map(ways, name, count, lan_name=""):
 
 def measure():
     """Print the figures of each row."""
-    programs = "convert ffmpeg lame xz distcc cmake ninja".split()
+    programs = "/usr/bin/convert ffmpeg lame xz distcc cmake ninja".split()
     lacking = [f"needs {name}" for name in programs if not shutil.which(name)]
     why_not = netlab.missing() or testbed.missing() or ", ".join(lacking)
     if why_not:
