@@ -25,7 +25,8 @@ SETTINGS_OF_NODES = SMALL_LIMIT
 LATER = "leoronic_map --no-copy --no-wait --name job"
 CHANGED = "has changed or gone since the task was added"
 DIRECT_BYTES = 5 << 20  # Since Linux 6.16, the view's server does not see such reads.
-EDIT = "printf X | dd of=a seek=300000 bs=1 conv=notrunc status=none"
+# A single byte would equal the random one that it replaces once in 256 times.
+EDIT = "printf NEW-TITLE | dd of=a seek=300000 bs=1 conv=notrunc status=none"
 CHANGES = {
     "edited": EDIT,
     "edited in secret": f"touch -r a ../time; {EDIT}; touch -r ../time a",
