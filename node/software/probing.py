@@ -13,7 +13,6 @@ from functools import lru_cache
 from typing import Iterator, Mapping
 
 from leoronic.inputs.file_status import Stamp, stamp_of, unsettled_s
-from node.disk import PathLocks
 from node.program import ON_PATH
 from node.running.environment import is_executable, which
 from node.software import likeness, system
@@ -97,16 +96,10 @@ class _Listing(NamedTuple):
 
 
 _listings: dict[str, _Listing] = {}
-_listing_locks = PathLocks()  # The first calls of `make -j` come together.
 
 
 def programs_in(folder: str) -> frozenset[str]:
     """Return the names of a folder's programs; the same object until they change."""
-    with _listing_locks.held(folder):
-        return _current_programs(folder)
-
-
-def _current_programs(folder: str) -> frozenset[str]:
     try:
         status = os.stat(folder)
         version = stamp_of(status)

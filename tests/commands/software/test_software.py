@@ -3,8 +3,6 @@
 import os
 import shutil
 import subprocess
-import time
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -167,22 +165,6 @@ def test_a_folders_programs_follow_installing_and_chmod(tmp_path):
     assert probing.programs_in(str(tmp_path)) == {"tool"}
     (tmp_path / "other").symlink_to("tool")
     assert probing.programs_in(str(tmp_path)) == {"tool", "other"}
-
-
-def test_calls_that_come_together_list_a_folder_once(tmp_path, monkeypatch):
-    (tmp_path / "tool").touch(0o755)
-    listed, scandir = [], os.scandir
-
-    def slowly(path):
-        listed.append(path)
-        time.sleep(0.05)
-        return scandir(path)
-
-    monkeypatch.setattr(probing, "unsettled_s", lambda changed_ns: 0)
-    monkeypatch.setattr(os, "scandir", slowly)
-    with ThreadPoolExecutor(8) as threads:
-        found = list(threads.map(probing.programs_in, [str(tmp_path)] * 8))
-    assert found == [{"tool"}] * 8 and listed.count(str(tmp_path)) == 1
 
 
 def test_stubs_avoid_a_place_that_a_path_cannot_name_and_report_their_caller(tmp_path):
