@@ -28,7 +28,7 @@ TWELFTH = (
     "dd if=all bs=1MB skip=$(({} * PART)) count=PART status=none | gzip -1 | cksum"
 )
 JOBS = """tight:2.4 roomy:2.4 parts:2.4 checksums:2.4
-    start:12x0.17 start:12x170 start:100000x0.02"""
+    start:12x0.17 start:12x170"""
 
 
 def cluster(laptop_mb, others_mb):

@@ -35,18 +35,18 @@ class Shares:
 
     def __enter__(self):
         self._before = list(map(counters_of, self._machines))
-        self._began = time.time()
+        self.began = time.time()
         return self
 
     def __exit__(self, *error):
-        self.seconds = time.time() - self._began
+        self.seconds = time.time() - self.began
         self._after = list(map(counters_of, self._machines))
 
     def queued_runs(self):
         """Return the runs in the laptop's queue that started during the block."""
         rows = self._machines[0].rows()
         runs = (TaskRun(r["node"], r["started"], r["cpu_seconds"]) for r in rows)
-        return [run for run in runs if 0 <= run.started - self._began <= self.seconds]
+        return [run for run in runs if 0 <= run.started - self.began <= self.seconds]
 
     def speed(self, runs):
         """Return the tasks' processor time, in multiples of what the laptop has.
@@ -67,6 +67,6 @@ class Shares:
             other_s = spent.used_s - spent.node_s - tasks_s
             parts = tasks_s, spent.node_s, other_s, available_s - spent.used_s
             shares = "".join(f"{part / available_s:7.1%}" for part in parts)
-            first = f"{min(r.started for r in own) - self._began:.1f}" if own else "-"
+            first = f"{min(r.started for r in own) - self.began:.1f}" if own else "-"
             traffic = f"{spent.received / 1e6:8.0f}{spent.sent / 1e6:9.0f}"
             yield f"{machine.name:7}{shares}{len(own):7}{first:>10}{traffic}"

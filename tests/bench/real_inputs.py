@@ -33,10 +33,13 @@ def output_of(command):
     return subprocess.check_output(command, shell=True)
 
 
-def write_photo(path, number):
+def with_comment(photo, number):
     """`convert` copies the comment into its result."""
-    model, comment = output_of(PHOTO), struct.pack(">HH8s", 0xFFFE, 10, b"%8d" % number)
-    path.write_bytes(model[:2] + comment + model[2:])
+    return photo[:2] + struct.pack(">HH8s", 0xFFFE, 10, b"%8d" % number) + photo[2:]
+
+
+def write_photo(path, number):
+    path.write_bytes(with_comment(output_of(PHOTO), number))
 
 
 def write_song(path, number):

@@ -52,6 +52,13 @@ class Quota:
                 limit = self._disk / f"blkio.throttle.{way}_{unit}_device"
                 limit.write_text(f"{device} {most}")
 
+    def limit_memory(self, size):
+        """Limit the bytes of all its processes. This may extend `prefix`."""
+        group = self._path if IS_UNIFIED else TOP / "memory" / self._path.name
+        self._add_group(group)
+        name = "memory.max" if IS_UNIFIED else "memory.limit_in_bytes"
+        (group / name).write_text(str(size))
+
     def double_weight(self):
         """Let it have its whole quota even on one core with a smaller machine."""
         name, usual = ("cpu.weight", 100) if IS_UNIFIED else ("cpu.shares", 1024)

@@ -88,6 +88,7 @@ class Setup(NamedTuple):
     mounts: str = ":"  # commands that root runs in each of its mount namespaces
     disk_mb: int = 0  # Its /home is an ext4 disk of this size.
     has_slow_disk: bool = False  # With a quota, that is like a hard disk of 2008.
+    memory_mb: int = 0  # With a quota, all its processes together get this much.
     copy_limit: str = ""  # LEORONIC_COPY_LIMIT
     follows_mounts: bool = False  # It sees changes below the test's shared mounts.
 
@@ -144,6 +145,9 @@ class UserMachine(netlab.Machine):
                 self.quota.double_weight()
             if setup.has_slow_disk:
                 self.quota.slow_down_disk(self.user_home)
+            if setup.memory_mb:
+                self.quota.limit_memory(setup.memory_mb << 20)
+                self.env["LEORONIC_MEMORY"] = f"{setup.memory_mb}M"
             self.prefix[:0], self.env["LEORONIC_CORES"] = self.quota.prefix, "1"
         self.prefix += ["setarch", "i686"] if setup.system == BARE_I386 else []
         self.prefix += ["setpriv", f"--reuid={self.uid}", f"--regid={self.uid}"]

@@ -1,0 +1,251 @@
+"""Whether a library of 100,000 files costs more for each than one of 100 (needs root).
+
+    bash tests/run --bench many_files
+    MANY_FILES="photos:3000 start:50000 cost:5000" bash tests/run --bench many_files
+
+A row is a kind and a number of files. The files are in folders of 100, two levels deep,
+and the map shows its progress on a terminal. The machines are those of real_jobs.py.
+
+    photos  the first 200 s of a job with large photos, beside GNU parallel
+    start   the first task, and the nodes' memory, with files of 20 MB
+    cost    the laptop's node's processor time for a task, with small photos
+    night   a whole job of small photos with a helper that has 512 MiB, and its --resume
+    again   --resume and clean on one machine, beside version 1.5
+"""
+
+import json
+import os
+import select
+import shlex
+import shutil
+import time
+from contextlib import contextmanager
+
+from tests.bench import testbed
+from tests.bench.machine_shares import Shares, TaskRun
+from tests.bench.real_inputs import output_of, with_comment, write_photo
+from tests.bench.real_jobs import TIMED, USUAL, cluster, ssh_lan, timed_runs
+from tests.support.clusters.nodes import Member
+from tests.support.faults.lan_faults import on_a_terminal
+from tests.support.helpers import CHECKOUT, cpu_of, memory_of
+from tests.support.machines import netlab
+from tests.support.machines.bare_lan import BARE, bare_lan
+from tests.support.versions import releases
+
+ROWS = """photos:100 photos:10000 start:100000 cost:2000 cost:20000 cost:100000
+    night:20000 again:20000"""
+WINDOW_S = float(os.environ.get("MANY_SECONDS", 200))
+WAYS = os.environ.get("MANY_WAYS", "parallel cold").split()
+TIMEOUT_S = 7200
+COUNTED = 1200  # tasks over which `cost` measures
+FIND = "find in -name '*.jpg' | sort"
+HALVE = "mkdir -p out/{//}; convert -limit thread 1 {} -resize 50% out/{}"
+SMALL_PHOTO = (
+    "/usr/bin/convert -size 560x420 -seed 1 plasma: -attenuate 0.3 +noise Gaussian"
+    " -quality 90 jpg:-"
+)
+DATA = {"LEORONIC_COPY_LIMIT": "64M"}  # A few thousand small photos then stay in place.
+
+
+def write_small_photo(path, number):
+    path.write_bytes(with_comment(output_of(SMALL_PHOTO), number))
+
+
+def write_sparse(path, number):
+    with path.open("wb") as file:
+        file.truncate(20_000_000)
+
+
+def write_library(folder, write, numbers):
+    for number in numbers:
+        album = folder / "in" / f"{2000 + number // 2000}" / f"album {number // 100:04}"
+        album.mkdir(parents=True, exist_ok=True)
+        write(album / f"IMG_{number:06}.jpg", number)
+
+
+def cool(folder):
+    """Take the files out of the page cache."""
+    netlab.run("sync", "-f", str(folder))
+    for path in folder.glob("in/*/*/*"):
+        with path.open("rb") as file:
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def library_on(laptop, write, count):
+    folder = laptop.folder("library")
+    write_library(folder, write, range(count))
+    laptop.own(folder)
+    cool(folder)
+    return folder
+
+
+@contextmanager
+def mapping(laptop, folder, line):
+    """Start a map, and yield a function that reads its terminal for some seconds."""
+    command = f"{FIND} | leoronic_map --name job {shlex.quote(line)}; echo The end."
+    with on_a_terminal(laptop, command, folder) as screen:
+
+        def has_ended_within(seconds):
+            end = time.monotonic() + seconds
+            while select.select([screen], [], [], max(end - time.monotonic(), 0))[0]:
+                if b"The end." in os.read(screen, 65536):
+                    return True
+            return False
+
+        yield has_ended_within
+
+
+def job_on(machine):
+    """Return the counts of `jobs --json`."""
+    jobs = json.loads(machine.check("leoronic_jobs --json"))
+    return jobs[0] if jobs else {"tasks": 0, "done": 0}
+
+
+def done_runs(laptop):
+    rows = json.loads(laptop.check("leoronic_get_queue --json done"))
+    return [TaskRun(r["node"], r["started"], r["cpu_seconds"]) for r in rows]
+
+
+def print_shares(way, shares, runs):
+    runs = [run for run in runs if run.started <= shares.began + shares.seconds]
+    print(f"  {way}: {shares.speed(runs):.2f}, in {shares.seconds:.1f} s")
+    print(*("    " + line for line in shares.lines(runs)), sep="\n", flush=True)
+
+
+def photos(count):
+    if "parallel" in WAYS:
+        with ssh_lan(USUAL) as (lan, parallel):
+            folder = library_on(lan.first, write_photo, count)
+            parallel += " --cleanup --transferfile {} --return out/{}"
+            line = shlex.quote(TIMED % f"({HALVE})")
+            command = f"{FIND} | timeout -s KILL {WINDOW_S} {parallel} {line} &>../log"
+            with Shares(lan.all) as shares:
+                lan.first.sh(command, TIMEOUT_S, cwd=folder)
+            runs = timed_runs((lan.first.user_home / "log").read_text())
+            print_shares("parallel", shares, runs)
+    if "cold" in WAYS:
+        with cluster(USUAL, BARE) as lan:
+            folder = library_on(lan.first, write_photo, count)
+            with mapping(lan.first, folder, HALVE) as has_ended_within:
+                with Shares(lan.all) as shares:
+                    has_ended_within(WINDOW_S)
+                ended = time.time()
+                rows = json.loads(lan.first.check("leoronic_get_queue --json done"))
+            done = (row for row in rows if row["finished"] <= ended)
+            runs = [TaskRun(r["node"], r["started"], r["cpu_seconds"]) for r in done]
+            print_shares("cold", shares, runs)
+
+
+def start(count):
+    with cluster(USUAL._replace(helpers=2), BARE) as lan:
+        laptop = lan.first
+        folder = library_on(laptop, write_sparse, count)
+        began = time.time()
+        with mapping(laptop, folder, "head -c1 {} >{}.out; sleep 3") as has_ended_within:
+            for machine in lan.all:
+                while job_on(machine)["tasks"] < count:
+                    assert not has_ended_within(10)
+            known_s = time.time() - began
+            assert not has_ended_within(30)
+            peaks = ", ".join(f"{memory_of(each.pid):.0f}" for each in lan.all)
+            first_s = min(run.started for run in done_runs(laptop)) - began
+    print(f"  the first task starts after {first_s:.1f} s; all nodes have all tasks")
+    print(f"  within {known_s:.0f} s; their peaks are {peaks} MiB", flush=True)
+
+
+@contextmanager
+def small_photos(count, helper=USUAL.helper):
+    setups = USUAL.laptop._replace(copy_limit="64M"), helper._replace(system=BARE)
+    with bare_lan(setups[1], first=setups[0], is_drained=False) as lan:
+        yield lan, library_on(lan.first, write_small_photo, count)
+
+
+def results_in(folder):
+    return sum(1 for _ in folder.glob("out/in/*/*/*.jpg"))
+
+
+def cost(count):
+    """Adding is measured apart, on drained machines."""
+    with small_photos(count) as (lan, folder):
+        for machine in lan.all:
+            machine.call("leoronic_drain")
+        pids = [machine.pid for machine in lan.all]
+        began = list(map(cpu_of, pids))
+        with mapping(lan.first, folder, HALVE) as has_ended_within:
+            used = None
+            while used is None or cpu_of(*pids) > used + 0.5:  # until both are quiet
+                used = cpu_of(*pids)
+                assert not has_ended_within(5)
+            added = list(map(cpu_of, pids))
+            assert all(job_on(machine)["tasks"] == count for machine in lan.all)
+            for machine in lan.all:
+                machine.call("leoronic_undrain")
+            marks = []
+            for wanted in 300, 300 + COUNTED:  # The helper has its programs by then.
+                while results_in(folder) < wanted:
+                    assert not has_ended_within(1)
+                marks.append((results_in(folder), *map(cpu_of, pids)))
+    tasks, *running = (after - before for before, after in zip(*marks))
+    for name, start_s, added_s, running_s in zip(
+        ("laptop", "helper"), began, added, running
+    ):
+        adding_ms, running_ms = (added_s - start_s) / count, running_s / tasks
+        print(f"  {name}: {1000 * adding_ms:.2f} ms to add a task,", end=" ")
+        print(f"and {1000 * running_ms:.2f} ms to run it", flush=True)
+
+
+def timed(node, script, folder):
+    """Run a script; return its seconds, the node's processor time, and its messages."""
+    began, used = time.monotonic(), cpu_of(node.pid)
+    code, _, err = node.sh(script, TIMEOUT_S, cwd=folder)
+    assert code == 0, err.decode(errors="replace")[-2000:]
+    return time.monotonic() - began, cpu_of(node.pid) - used, err.decode()
+
+
+def night(count):
+    with small_photos(count, USUAL.helper._replace(memory_mb=512)) as (lan, folder):
+        laptop = lan.first
+        line = f"{FIND} | leoronic_map --name job --resume {shlex.quote(HALVE)}"
+        with Shares(lan.all) as shares:
+            _, used_s, _ = timed(laptop, line, folder)
+        assert results_in(folder) == count
+        peaks = ", ".join(f"{memory_of(each.pid):.0f}" for each in lan.all)
+        print_shares("the job", shares, done_runs(laptop))
+        print(f"  {1000 * used_s / count:.1f} ms for a task; peaks of {peaks} MiB")
+        write_library(folder, write_small_photo, range(count, count + 10))
+        laptop.own(folder / "in")
+        seconds, used_s, told = timed(laptop, line, folder)
+        assert f"skipping {count} values" in told and results_in(folder) == count + 10
+        print(f"  --resume with ten more: {seconds:.1f} s, {used_s:.1f} s of the node")
+
+
+def again(count):
+    line = "mkdir -p out/{//}; cksum <{} >out/{}"
+    line = f"{FIND} | leoronic_map --name job --resume {shlex.quote(line)}"
+    programs = {"1.5": releases.checkout(releases.V1_5.commit), "this": CHECKOUT}
+    for name, program in programs.items():
+        with Member(program=program, env={"LEORONIC_CORES": "2", **DATA}) as node:
+            folder = node.top / "library"
+            write_library(folder, write_small_photo, range(count))
+            timed(node, line, folder)
+            _, resume_s, told = timed(node, line, folder)
+            assert f"skipping {count} values" in told, told
+            used = cpu_of(node.pid)
+            timed(node, "leoronic_clean; sleep 60", folder)
+            clean_s = cpu_of(node.pid) - used
+            print(f"  {name}: --resume {resume_s:.1f} s, clean {clean_s:.1f} s,", end="")
+            print(f" then {memory_of(node.pid, 'VmRSS'):.0f} MiB", flush=True)
+
+
+def measure():
+    """Print the figures of each row."""
+    lacking = "" if shutil.which("/usr/bin/convert") else "needs ImageMagick"
+    why_not = netlab.missing() or testbed.missing() or lacking
+    if why_not:
+        print("many_files: " + why_not)
+        return
+    kinds = {kind.__name__: kind for kind in (photos, start, cost, night, again)}
+    for row in os.environ.get("MANY_FILES", ROWS).split():
+        print(row, flush=True)
+        name, count = row.split(":")
+        kinds[name](int(count))
