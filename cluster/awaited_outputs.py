@@ -25,8 +25,8 @@ class OutputReader:
         streams: Sequence[str],
         on_finished: Callable[[Record, Sequence[Content]], None],
     ) -> None:
-        # By task, in the order of printing; an unfinished task has none yet.
-        self.unread: dict[str, Sequence[Content]] = {}
+        self.unread: dict[str, None] = {}  # the tasks, in the order of printing
+        self.outputs: dict[str, Sequence[Content]] = {}  # of the finished ones, if any
         self._streams = streams
         self._on_finished = on_finished
 
@@ -35,8 +35,10 @@ class OutputReader:
         outputs: Sequence[Content] = ()
         if record.state not in UNFINISHED:
             outputs = tuple(filter(_has_bytes, self._printed_by(record)))
-        is_new = outputs != self.unread.get(record.key, ())
-        self.unread[record.key] = outputs
+        is_new = outputs != self.outputs.pop(record.key, ())
+        self.unread[record.key] = None
+        if outputs:
+            self.outputs[record.key] = outputs
         if is_new:
             self._on_finished(record, outputs)
 
@@ -74,7 +76,7 @@ class Readers:
 
     def digests(self) -> set[str]:
         """Return the outputs that exist and have yet to be printed."""
-        by_task = (each for reader in self.active for each in reader.unread.values())
+        by_task = (each for reader in self.active for each in reader.outputs.values())
         return {content.digest for outputs in by_task for content in outputs}
 
     def need_a_worker(self) -> bool:

@@ -13,7 +13,7 @@ Wall-clock times only pass through, for display (D4).
 
 from __future__ import annotations
 
-from typing import Mapping
+from typing import Iterable, Mapping
 
 from cluster.contents.inventory import Inventory
 from cluster.contents.local_contents import LocalContents
@@ -93,8 +93,11 @@ class Node:
         """Return the link towards a node id or writer; '' for this node, or None."""
         raise NotImplementedError
 
-    def needed_contents(self) -> set[str]:
-        """Return the digests that this node's store must not evict. This is a scan."""
+    def needed_contents(self, inputs: Iterable[str]) -> set[str]:
+        """Return the digests that this node's store must not evict.
+
+        A queue may have 100,000 inputs, so only those in `inputs` are sure to count.
+        """
         raise NotImplementedError
 
     @property

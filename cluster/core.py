@@ -59,6 +59,7 @@ from records.keys import NUMBER_MAX, run_order
 from records.needs import File
 from records.noted_disks import Disks
 from records.record import FINAL, SMALL_BYTES, UNFINISHED, NewTask, Phase, Record, State
+from taskqueue import OnChange
 
 START_S = 3.0  # after a start, the comrades known from before are awaited this long
 MEET_S = 2.0  # a new peer has this long to report which tasks are done
@@ -98,6 +99,7 @@ class Core(Node):
             queue, self.chains, self._local_node, self.executor.mine, self
         )
         self.readers = Readers(queue)
+        self.listeners: list[OnChange] = []  # of commands that follow some tasks
         self.attended: list[str] = []  # for the offer; a name for each waiting call
         self.unbounded = UnboundedContents()
         self.placement = Placement(self.scheduler, self._dispatch, self)
@@ -135,7 +137,8 @@ class Core(Node):
         if self.scheduler.countdowns is not None:
             self.scheduler.countdowns.resume(self._stored_counts, self.me.node_id, wall)
         self.scheduler.speeds.resume(self._stored_speeds, now)
-        self.queue.records.sort_by_end()
+        self.queue.sort_loaded()
+        self.scheduler.jobs.sort_by_end()
         for writer in former:
             self.scheduler.lose(writer)
         self._await(set(known) or self.queue.writers.keys() - set(former), START_S)
@@ -338,9 +341,19 @@ class Core(Node):
         self.replicas.on_change(record, is_gone=new is None)
         self.deliveries.on_change(record, is_gone=new is None)
         self.readers.on_change(record)
+        for listener in self.listeners:
+            listener(record, old, new)
         self.unbounded.on_change(record, new)
         self._races.on_change(record, new)
         self._halted.on_change(record, new)
+        self._follow_runs(record)
+        self._pass_on_outputs(record, old)
+        if new in UNFINISHED and old not in UNFINISHED:
+            for file in record.needs.files:
+                if file.digest not in self.local_contents.files and not is_large(file):
+                    self.emit(Want(file.digest, file.size, self.replicas.source, True))
+
+    def _follow_runs(self, record: Record) -> None:
         source = self.replicas.source
         for run_key, run in record.runs.items():
             _, term, leader, _ = run_order(run_key)
@@ -353,11 +366,6 @@ class Core(Node):
                     if size <= SMALL_BYTES:
                         may_wait = self._is_bystander(self.me.node_id, record)
                         self.emit(Want(digest, size, source, False, may_wait))
-        self._pass_on_outputs(record, old)
-        if new in UNFINISHED and old not in UNFINISHED:
-            for file in record.needs.files:
-                if file.digest not in self.local_contents.files and not is_large(file):
-                    self.emit(Want(file.digest, file.size, source, True))
 
     def _pass_on_outputs(self, record: Record, old: State | None) -> None:
         """Have the outputs travel with an end that this node or its ghost reports."""
@@ -468,11 +476,13 @@ class Core(Node):
         wall: float,
         wait_for_files: bool = True,
         account: str = "",
+        wait_for_peer: bool = True,
     ) -> AddProgress:
         """Add tasks, all or none, and empty the list; `wall` is the time, for display.
 
         With `wait_for_files`, the acknowledgement waits while large inputs are moving
-        to a second comrade. The returned object shows how far they are.
+        to a second comrade. The returned object shows how far they are. Without
+        `wait_for_peer`, the answer only says that the tasks are on this disk.
         """
         adding = AddProgress()
         for file in {f for task in tasks if not task.origin for f in task.needs.files}:
@@ -485,6 +495,9 @@ class Core(Node):
             if error is not None:
                 is_id_taken = isinstance(error, IdConflict)
                 self.emit(Acked(callback, [], str(error), is_id_taken=is_id_taken))
+            elif not wait_for_peer:
+                self.emit(Acked(callback, keys, ""))
+                self.acknowledger.secure_added(lambda _: None, keys, are_all_new, None)
             else:
                 tracker = adding if wait_for_files else None
                 self.acknowledger.secure_added(callback, keys, are_all_new, tracker)
@@ -530,13 +543,16 @@ class Core(Node):
         self.executor.check_at = 0.0
         self.executor.check(self.scheduler.wanted)
 
-    def is_safe(self, record: Record) -> bool:
-        """Return whether a task would survive the loss of this machine."""
+    def is_safe(self, record: Record, counts_large: bool = True) -> bool:
+        """Return whether a task would survive the loss of this machine.
+
+        Without `counts_large`, its large inputs are disregarded.
+        """
         trace = self.scheduler.traces.of(record) if record.state in UNFINISHED else None
         if trace is not None and trace.size > SMALL_BYTES:
             if not self.acknowledger.has_other_copy(trace.digest):
                 return False
-        return self.acknowledger.is_safe(record)
+        return self.acknowledger.is_safe(record, counts_large=counts_large)
 
     def safe_count(self, records: Iterable[Record]) -> int:
         """Return how many of these tasks would survive the loss of this machine."""
@@ -547,28 +563,27 @@ class Core(Node):
     def holders(self, digest: str) -> list[str]:
         """Return the other nodes that have a large content; its origin comes last."""
         present = self.members.present
-        copies = self.inventory.copies(digest)
+        source_of = self.inventory.source_of
         others = set(self.inventory.holders(digest)) & present.keys() - {self.me.writer}
-        ranked = sorted(others, key=lambda writer: (not copies[writer].source, writer))
+        ranked = sorted(others, key=lambda w: (not source_of(w, digest), w))
         return [present[writer] for writer in ranked]
 
     def missing_files(self, record: Record) -> list[File]:
         """Return a task's inputs that neither this node nor a known holder has."""
-        files = dict.fromkeys(
-            [*record.needs.files, *self.inputs.bulky.get(record.key, ())]
-        )
+        files = dict.fromkeys([*record.needs.files, *self.inputs.large_of(record)])
         elsewhere = (
             file for file in files if file.digest not in self.local_contents.files
         )
         return [file for file in elsewhere if not self.holders(file.digest)]
 
-    def needed_contents(self) -> set[str]:
-        """Return the digests that this node's store must not evict. This is a scan.
+    def needed_contents(self, inputs: Iterable[str]) -> set[str]:
+        """Return the digests that this node's store must not evict.
 
-        They are the inputs of unfinished tasks, the results that are undelivered or
-        that an unfinished task receives, and the inputs that could remake them.
+        They are those of some `inputs` that unfinished tasks need, the results that are
+        undelivered or that such a task receives, and the inputs that could remake them.
         """
-        needed = {*self.inputs.users, *self.scheduler.traces.needed()}
+        needed = self.scheduler.traces.needed()
+        needed.update(filter(self.inputs.is_needed, inputs))
         for record in self._races.running.values():  # A copy may be about to win.
             good = (run for run in record.runs.values() if run.is_good)
             needed.update(content.digest for run in good for content in run.results)
@@ -597,7 +612,7 @@ class Core(Node):
 
     def may_be_input(self, digest: str) -> bool:
         """Return whether an unfinished task needs a content."""
-        return digest in self.inputs.users
+        return self.inputs.is_needed(digest)
 
     def surplus_among(self, digests: set[str]) -> set[str]:
         """Return the digests that count towards the limit on kept copies.
@@ -606,7 +621,7 @@ class Core(Node):
         """
         if self.adder.is_adding or self.is_waiting():  # The queue is incomplete.
             return set()
-        return digests.difference(self.needed_contents(), self.unbounded.uses)
+        return digests.difference(self.needed_contents(digests), self.unbounded.uses)
 
     def handed_on(self, record: Record) -> Inheritance:
         """Return the results of all tasks that a task runs after."""

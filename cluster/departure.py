@@ -13,6 +13,8 @@ They would if all of these hold for each of them:
    run that is waiting for one of this machine's files becomes void.
 5. No ghost of this machine may run it: that would lose the trace with its link.
 
+Of a large job, samples are examined (job_index.py), and its sums tell the rest of 1.
+
 A task that needs more than the earlier ones did cannot be foreseen. It waits.
 
 Comrades that store in memory count for 1 only if no other one stays. The user is told
@@ -24,12 +26,13 @@ from __future__ import annotations
 
 from collections import Counter
 from enum import Enum
-from itertools import islice
 from typing import TYPE_CHECKING, Iterable, Iterator, cast
 
+from cluster.contents.inventory import Places
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.early_tasks import TYPES_MAX, type_of
 from cluster.scheduling.eligibility import CONDITIONS, FIT, SOFTWARE, asks_of
+from cluster.scheduling.job_index import DISK_STEP_BYTES
 from cluster.scheduling.pairing import Pairing, RuleContext
 from cluster.scheduling.scheduler import Scheduler
 from cluster.scheduling.way_choice import CALLER_IS_AWAY
@@ -48,8 +51,8 @@ from records.ways import Way, way_of
 if TYPE_CHECKING:
     from cluster.core import Core
 
-DISK_STEP_BYTES = 64 << 20  # tasks whose inputs differ by less fit on the same disks
 UNPACKED_MAX = 50  # finished tasks of a job that are examined in one look: a few ms
+ALL_TASKS, ALL_INPUTS = "all tasks and their files", "all input files"
 
 
 class PowerOffAnswer(Enum):
@@ -112,36 +115,33 @@ class _Precedents:
     """The ways, nodes and file types with which one job's tasks have succeeded."""
 
     def __init__(self) -> None:
-        self._examined: set[str] = set()
-        self._amended: set[str] = set()  # those that got a trace after their end
-        self._types: dict[str, str] = {}  # by the keys of the tasks
-        self.counts: Counter[str] = Counter()  # of the types
+        self._ended: list[str] = []  # as in JobCounts ...
+        self._examined = 0  # ... of which so many have been examined
+        self._amended: set[str] = set()  # tasks that got a trace after their end
+        self._types: Counter[str] = Counter()
         # A way, a worker's name and the trace that was enough -> the types.
         self._successes: dict[tuple[Way, str, Content], set[str]] = {}
         # A trace -> the earlier trace that it includes.
         self._extended: dict[Content, Content] = {}
         self._has_missed = False  # a plain workspace was not enough for one of them
 
-    def type_of(self, record: Record) -> str:
-        if record.key not in self._types:
-            self._types[record.key] = type_of(record)
-            self.counts[self._types[record.key]] += 1
-        return self._types[record.key]
-
     def learn(self, core: Core, label: str) -> bool:
         """Examine some more finished tasks. Return whether there were any."""
-        records = core.queue.records
-        keys = core.queue.labels.get(label, ())
+        jobs = core.scheduler.jobs
+        unfinished = jobs.open_of(label)
+        if unfinished is None:
+            return False
+        self._types = unfinished.types
+        if self._ended is not jobs.counts[label].ended:
+            self._ended = jobs.counts[label].ended
+            self._examined = 0
         amended = core.scheduler.traces.amended.get(label, set()) - self._amended
         self._amended |= amended
-        self._examined -= amended
-        new = (k for k in keys if k in records.packed and k not in self._examined)
-        batch = list(islice(new, UNPACKED_MAX))
-        for key in batch:
-            self._examined.add(key)
-            record = records[key]
+        batch = self._ended[self._examined : self._examined + UNPACKED_MAX]
+        self._examined += len(batch)
+        for record in filter(None, map(core.queue.records.get, [*amended, *batch])):
             for run in record.runs.values():
-                self._learn_run(run, self.type_of(record))
+                self._learn_run(run, type_of(record))
         return bool(batch)
 
     def _learn_run(self, run: Run, file_type: str) -> None:
@@ -174,7 +174,7 @@ class _Precedents:
         tried = {
             t for each in included for t in self._successes.get((way, node, each), ())
         }
-        commonest = {each for each, _ in self.counts.most_common(TYPES_MAX)}
+        commonest = {each for each, _ in self._types.most_common(TYPES_MAX)}
         untried = commonest & types - tried
         if tried and not untried:
             return _Decision(PowerOffAnswer.MOSTLY) if types - tried else _YES
@@ -206,9 +206,14 @@ class Departure:
         self._copied: set[str] = set()
         self._precedents: dict[str, _Precedents] = {}  # by label
 
-    def decide(self, unfinished: Iterable[Record]) -> PowerOffAnswer:
-        """Return whether the machine may be switched off, as far as these tasks go."""
-        leave, self.why = self._answer(unfinished)
+    def decide(
+        self, unfinished: Iterable[Record], are_samples: bool = False
+    ) -> PowerOffAnswer:
+        """Return whether the machine may be switched off, as far as these tasks go.
+
+        If they `are_samples`, they stand for all unfinished tasks of their jobs.
+        """
+        leave, self.why = self._answer(unfinished, are_samples)
         return leave
 
     def learn(self, label: str) -> bool:
@@ -216,24 +221,25 @@ class Departure:
         precedents = self._precedents.setdefault(label, _Precedents())
         return precedents.learn(self._core, label)
 
-    def _answer(self, unfinished: Iterable[Record]) -> _Decision:
+    def _answer(self, unfinished: Iterable[Record], are_samples: bool) -> _Decision:
         self._find_keepers()
         self.relies_on_memory = self._in_memory
         if not self._keepers:
             return _NO_KEEPER if self._staying else _Decision(PowerOffAnswer.ALONE)
         uncopied = ""
-        jobs: set[str] = set()
+        of_job: dict[str, str] = {}  # by label: what `_uncopied_in` returns
         kinds: dict[object, tuple[Record, set[str]]] = {}  # each with its types
         for record in unfinished:
             label = record.label
-            if label not in jobs:
-                jobs.add(label)
+            if label not in of_job:
                 self.learn(label)
-            if self._lacks_room(record):
+                of_job[label] = self._uncopied_in(label) if are_samples else ""
+            lacking = self._uncopied(record) or of_job[label]
+            if lacking and self._core.scheduler.room.lacks(record, self._core.now):
                 return _NO_ROOM
-            uncopied = uncopied or self._uncopied(record)
+            uncopied = uncopied or lacking
             _, types = kinds.setdefault(_kind_of(record), (record, set()))
-            types.add(self._precedents[label].type_of(record))
+            types.add(type_of(record))
         answers = [self._could_run(*kind) for kind in kinds.values()]
         if uncopied:
             why = f"no other machine has a copy of {uncopied} yet"
@@ -259,29 +265,33 @@ class Departure:
             self._copied.clear()
         self._keepers = keepers
 
-    def _lacks_room(self, record: Record) -> bool:
+    def _uncopied_in(self, label: str) -> str:
+        """Like `_uncopied`, for the records and the inputs of all tasks of a job."""
         core = self._core
-        lacks_room = core.scheduler.room.lacks(record, core.now)
-        return lacks_room and bool(self._uncopied(record))
+        is_here = core.me.writer in self._keepers
+        if not is_here and core.acknowledger.unsent_count(self._in_memory):
+            return ALL_TASKS
+        inputs = core.inputs.jobs.get(label)
+        return ALL_INPUTS if inputs and inputs.uncopied_uses(self._are_kept) else ""
 
     def _uncopied(self, record: Record) -> str:
         """Name something of a task that no comrade which stays has, or return ""."""
         core = self._core
         if record.key not in self._copied and not self._has_keeper(record):
-            return "all tasks and their files"
+            return ALL_TASKS
         self._copied.add(record.key)
-        for file in core.inputs.bulky.get(record.key, ()):
+        for file in core.inputs.large_of(record):
             if not self._is_kept(Content(file.size, file.digest)):
-                return "all input files"
+                return ALL_INPUTS
         trace = core.scheduler.traces.of(record)
         return "" if not trace or self._is_kept(trace) else "your programs"
 
     def _is_kept(self, content: Content) -> bool:
-        if content.size <= SMALL_BYTES:
-            return True
-        return not self._keepers.isdisjoint(
-            self._core.inventory.holders(content.digest)
-        )
+        places = self._core.inventory.places(content.digest)
+        return content.size <= SMALL_BYTES or self._are_kept(places)
+
+    def _are_kept(self, places: Places) -> bool:
+        return not self._keepers.isdisjoint(places.holders)
 
     def _has_keeper(self, record: Record) -> bool:
         """Return whether a comrade that stays has a record and its small inputs."""

@@ -187,7 +187,7 @@ class GhostCore(Node):
             oldest = list(records)[: RECORDS_MAX // 10]
             self.queue.forget(key for key in oldest if key not in needed)
 
-    def needed_contents(self) -> set[str]:
+    def needed_contents(self, inputs: Iterable[str]) -> set[str]:
         """Return the digests that this node's store must not evict. This is a scan.
 
         They are the inputs of its runs, the outputs of ends that it has not reported,

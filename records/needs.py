@@ -151,6 +151,13 @@ class Needs(NamedTuple):
     disks: Disks = ()  # of the caller's machine; see Record.disks
 
     @property
+    def common(self) -> Needs:
+        """These needs without what differs between the tasks of one map."""
+        return self._replace(
+            files=(), workspace=None, typed="", targets=(), data=NO_NEEDS.data
+        )
+
+    @property
     def has_workspace(self) -> bool:
         """Whether the task runs in a private directory, not in its node's."""
         return self.results is not None

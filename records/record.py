@@ -402,9 +402,14 @@ class Record:
     def copy(self) -> Record:
         """Return an equal record. They share `runs`, which is only ever replaced."""
         local_copy = Record.__new__(Record)
-        for name in self.__slots__:
+        for name in Record.__slots__:
             setattr(local_copy, name, getattr(self, name))
         return local_copy
+
+    @property
+    def common_needs(self) -> Needs:
+        """At least the `common` part of its needs, which is cheap even if folded."""
+        return self.needs
 
     @property
     def root(self) -> str:

@@ -1,22 +1,21 @@
-"""The records of a queue by key, with finished ones compressed. Pure (D6)."""
+"""The records of a queue by key, with most of them compressed. Pure (D6)."""
 
 from __future__ import annotations
 
-import zlib
-from itertools import chain
+import sys
+from itertools import chain, islice
 from struct import Struct
 from typing import Iterator, Mapping, TypeVar, overload
 
 from records.encoding import decode, text_of
+from records.folding import MODEL_BYTES, Folder, compress, expand
 from records.record import Record, State, derive
 
 T = TypeVar("T")
 
 _HEAD = Struct("!QBBd")  # of a packed record: its order, state, model and end
 _STATES = list(State)
-# 4 KiB, no header. Setting up zlib's usual 256 KiB would be the main cost, but a record
-# that is longer than the window finds nothing in its model.
-_WINDOW, _MODEL_BYTES = -12, 3800
+UNFOLDED = 1000  # live tasks, beyond which waiting ones are folded
 MODELS_MAX = 256  # They are never freed, and their number must fit a byte.
 # A packed record above POOR_BYTES is unlike its model, probably that of another job.
 POOR_BYTES = 158
@@ -38,6 +37,8 @@ class Records(Mapping[str, Record]):
         self._models: list[bytes] = []  # zlib dictionaries; new records use the last
         self._waste = 0  # bytes of poorly packed records since that one
         self._recent: dict[str, tuple[Record, str]] = {}  # by key, with their texts
+        self._folder = Folder()
+        self._by_age: list[str] | None = None
         self._away: set[str] = set()  # those of them that have yet to be delivered
 
     def __getitem__(self, key: str) -> Record:
@@ -75,8 +76,12 @@ class Records(Mapping[str, Record]):
         if key in self._recent:
             return self._recent[key][1]
         _, _, model, _ = _HEAD.unpack_from(self.packed[key])
-        unpacker = zlib.decompressobj(_WINDOW, self._models[model])
-        return unpacker.decompress(self.packed[key][_HEAD.size :]).decode("ascii")
+        return expand(self.packed[key][_HEAD.size :], self._models[model])
+
+    def fold(self, record: Record, text: str) -> None:
+        """Have a waiting task take less memory, if many others are before it."""
+        if len(self.live) > UNFOLDED and record.needs.files and not record.runs:
+            self._folder.fold(record, text)
 
     def pack(self, key: str, text: str) -> None:
         """Keep a record as compressed text: 100,000 of them take about 25 MiB."""
@@ -87,12 +92,10 @@ class Records(Mapping[str, Record]):
         state = _STATES.index(record.state)
         models = len(self._models)
         if self._waste >= models * WASTE_BYTES_PER_MODEL and models < MODELS_MAX:
-            self._models.append(data[-_MODEL_BYTES:])
+            self._models.append(data[-MODEL_BYTES:])
             self._waste = 0
-        model = self._models[-1]
-        packer = zlib.compressobj(1, zlib.DEFLATED, _WINDOW, 4, zlib.Z_FIXED, model)
         head = _HEAD.pack(record.order, state, len(self._models) - 1, record.ended_at())
-        self.packed[key] = head + packer.compress(data) + packer.flush()
+        self.packed[key] = head + compress(data, self._models[-1])
         if len(self.packed[key]) > POOR_BYTES:
             self._waste += len(self.packed[key])
         self._recent[key] = record, text
@@ -129,6 +132,30 @@ class Records(Mapping[str, Record]):
         self.packed = {
             k: self.packed[k] for k in sorted(self.packed, key=self.ended_at)
         }
+
+    def by_age(self) -> list[str]:
+        """Return all keys, oldest first. The list is kept while it only grows."""
+        if self._by_age is None:
+            self._by_age = [key for _, key, _ in sorted(self.heads())]
+        return self._by_age
+
+    def on_membership(self, record: Record, is_gone: bool) -> None:
+        """Learn that a record is about to come, or to go."""
+        keys = self._by_age
+        if (
+            keys
+            and not is_gone
+            and self.head(keys[-1])[:2] < (record.order, record.key)
+        ):
+            keys.append(record.key)
+        else:
+            self._by_age = None
+
+    def latest(self, count: int) -> list[str]:
+        """Return the keys of the last few packed records, by their ends."""
+        if sys.version_info < (3, 8):  # A dictionary cannot be reversed.
+            return list(self.packed)[-count:]
+        return list(islice(reversed(self.packed), count))[::-1]
 
     def heads(self) -> Iterator[tuple[int, str, State]]:
         """Yield the order, key and state of each record, without unpacking any."""

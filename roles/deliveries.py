@@ -274,12 +274,12 @@ class ResultDeliveries:
         """Add whether other tasks still need this task's inputs and large results."""
         core = self._core()
         digests = [content.digest for content in large]
-        users = core.inputs.users
+        is_input = core.inputs.is_needed
         inputs = record.needs.files if record.needs.data.is_large else ()
-        is_needed = any(d in users or core.unbounded.uses[d] > 1 for d in digests)
+        is_needed = any(is_input(d) or core.unbounded.uses[d] > 1 for d in digests)
         return origin._replace(
             is_large=record.needs.data.is_large,
-            spent=[file.digest for file in inputs if file.digest not in users],
+            spent=[file.digest for file in inputs if not is_input(file.digest)],
             is_needed=is_needed
             or bool(large and record.root in core.chains.ancestors()),
         )

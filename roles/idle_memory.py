@@ -12,6 +12,7 @@ from typing import Callable
 
 from node.kernel import heap
 from node.loop import Loop
+from records import folding
 from records.record import State
 from taskqueue import Queue
 
@@ -55,6 +56,7 @@ class IdleMemory:
     def _release(self) -> None:
         if not self._queue.counts[State.RUNNING]:
             self._drop_caches()
+            folding.forget_read()
             self._collect()
             self._cpu_s = time.process_time()
         self._loop.in_thread(heap.trim)

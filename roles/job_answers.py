@@ -75,7 +75,7 @@ class ComradeJobAnswers(_Announcer):
 
     def may_need(self, digest: str) -> bool:
         """Return whether a content is an input of an unfinished task."""
-        return digest in self._scheduler.inputs.users
+        return self._scheduler.inputs.is_needed(digest)
 
     def trace_bytes(self, record: Record) -> float:
         """Return how much its trace may fetch by now."""

@@ -7,13 +7,16 @@ that has them, and placement.py decides where they are copied.
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import Callable, Iterable
 
 from cluster.contents.inheritance import Chains, parents_of
+from cluster.contents.inventory import Inventory, Places
+from cluster.contents.job_inputs import JobInputs
 from records.digests import is_in_place
 from records.needs import File
 from records.record import SMALL_BYTES, UNFINISHED, Record, State
+
+REMEMBERED_MAX = 2000  # tasks whose large inputs stay listed; a leader scans 500
 
 
 def is_large(file: File) -> bool:
@@ -21,12 +24,22 @@ def is_large(file: File) -> bool:
     return file.size > SMALL_BYTES or is_in_place(file.digest)
 
 
+class _SharedInput:
+    """An input that has, or has had, several users."""
+
+    __slots__ = "size", "uses", "count"
+
+    def __init__(self, size: int) -> None:
+        self.size = size
+        self.uses: dict[str, int] = {}  # by label
+        self.count = 0  # their sum
+
+
 class InputDemand:
     """An index of the inputs of all unfinished tasks."""
 
-    def __init__(self, chains: Chains) -> None:
-        self.users: Counter[str] = Counter()  # digest -> the tasks that need it
-        self.bulky: dict[str, tuple[File, ...]] = {}  # task -> its large inputs
+    def __init__(self, chains: Chains, inventory: Inventory) -> None:
+        self.jobs: dict[str, JobInputs] = {}  # by label; '' has all tasks without one
         # Called with a task whose large inputs are new or have changed.
         self.bulky_listeners: list[Callable[[str], None]] = []
         # Called with a digest that no unfinished task needs any more.
@@ -34,23 +47,59 @@ class InputDemand:
         # The inputs that a run has read in parts -> whether any has read most of it.
         self.is_mostly_read: dict[str, bool] = {}
         self._chains = chains
+        self._inventory = inventory
+        # By the hash of a digest, which takes less memory: its only task, or its users.
+        self._users: dict[int, Record | _SharedInput] = {}
         self._inherited: dict[str, list[File]] = {}  # task -> large results it receives
+        self._large: dict[str, tuple[File, ...]] = {}  # see `large_of`
+        inventory.on_moved = self._on_moved
+
+    def is_needed(self, digest: str) -> bool:
+        """Return whether an unfinished task needs a content. Any thread may ask."""
+        return hash(digest) in self._users
+
+    def users_of(self, digest: str) -> int:
+        """Return how many unfinished tasks need a content."""
+        users = self._users.get(hash(digest))
+        return users.count if isinstance(users, _SharedInput) else int(bool(users))
+
+    def large_of(self, record: Record) -> tuple[File, ...]:
+        """Return the large inputs of a task, or none if it has finished."""
+        if record.state not in UNFINISHED:
+            return ()
+        large = self._large.get(record.key)
+        if large is None:
+            if len(self._large) >= REMEMBERED_MAX:
+                self._large = {}
+            files = (*record.needs.files, *self._inherited.get(record.key, ()))
+            large = tuple({f.digest: f for f in files if is_large(f)}.values())
+            if large and record.key:  # A task that has not been added has no key.
+                self._large[record.key] = large
+        return large
+
+    def of_job(self, record: Record) -> JobInputs:
+        """Return the large inputs of a task's job, or its own if it has no label."""
+        if record.label:
+            return self.jobs.get(record.label) or JobInputs()
+        own = JobInputs()
+        for file in self.large_of(record):
+            own.count(self._inventory.places(file.digest), file.size, 1, 1)
+        return own
 
     def on_change(self, record: Record, old: State | None, new: State | None) -> None:
         """Follow one change of the queue."""
         if not record.needs.files and record.needs.workspace is None:
             return
         if new in UNFINISHED and old not in UNFINISHED:
-            self._acquire(record.needs.files)
-            self._index(record, [])
+            self._acquire(record, record.needs.files)
         elif old in UNFINISHED and new not in UNFINISHED:
-            self.bulky.pop(record.key, None)
-            self._release([*record.needs.files, *self._inherited.pop(record.key, ())])
+            inherited = self._inherited.pop(record.key, ())
+            self._release(record, [*record.needs.files, *inherited])
         if new is State.RUNNING and old is not new:
             self.inherit(record)
         for digest in record.needs.data.divisible:
             for run in record.runs.values():
-                if "whole" in run.detail and digest in self.users:
+                if "whole" in run.detail and self.is_needed(digest):
                     self.is_mostly_read.setdefault(digest, False)
                     self.is_mostly_read[digest] |= digest in run.detail["whole"]
 
@@ -67,28 +116,86 @@ class InputDemand:
         before = self._inherited.get(record.key, [])
         if inherited != before:
             self._inherited[record.key] = inherited
-            self._acquire(inherited)
-            self._index(record, inherited)
-            self._release(before)
+            self._acquire(record, inherited)
+            self._release(record, before)
 
-    def _index(self, record: Record, inherited: list[File]) -> None:
-        large = {f.digest: f for f in (*record.needs.files, *inherited) if is_large(f)}
-        if not large:
-            self.bulky.pop(record.key, None)
-            return
-        self.bulky[record.key] = tuple(large.values())
-        for listener in self.bulky_listeners:
+    def _acquire(self, record: Record, files: Iterable[File]) -> None:
+        self._large.pop(record.key, None)
+        label = record.label
+        is_bulky = False
+        for file in files:
+            users = self._users.get(hash(file.digest))
+            is_new = True
+            if users is None:
+                self._users[hash(file.digest)] = record
+            else:
+                shared = self._shared(file, users)
+                is_new = label not in shared.uses
+                shared.uses[label] = shared.uses.get(label, 0) + 1
+                shared.count += 1
+                file = file if file.size == shared.size else _resized(file, shared)
+            if is_large(file):
+                is_bulky = True
+                self._count(label, file, int(is_new), 1)
+        for listener in self.bulky_listeners if is_bulky else ():
             listener(record.key)
 
-    def _acquire(self, files: Iterable[File]) -> None:
-        for file in files:
-            self.users[file.digest] += 1
+    def _shared(self, file: File, users: Record | _SharedInput) -> _SharedInput:
+        if isinstance(users, _SharedInput):
+            return users
+        size = self._size_for(users, file.digest)
+        shared = self._users[hash(file.digest)] = _SharedInput(size)
+        shared.uses[users.label] = shared.count = 1
+        return shared
 
-    def _release(self, files: Iterable[File]) -> None:
+    def _size_for(self, record: Record, digest: str) -> int:
+        files = (*record.needs.files, *self._inherited.get(record.key, ()))
+        return next((file.size for file in files if file.digest == digest), 0)
+
+    def _release(self, record: Record, files: Iterable[File]) -> None:
+        self._large.pop(record.key, None)
+        label = record.label
         for file in files:
-            self.users[file.digest] -= 1
-            if not self.users[file.digest]:
-                del self.users[file.digest]
+            users = self._users[hash(file.digest)]
+            is_last = is_unneeded = True
+            if isinstance(users, _SharedInput):
+                users.uses[label] -= 1
+                users.count -= 1
+                is_last, is_unneeded = not users.uses[label], not users.count
+                if is_last:
+                    del users.uses[label]
+                file = file if file.size == users.size else _resized(file, users)
+            if is_large(file):
+                self._count(label, file, -is_last, -1)
+            if is_unneeded:
+                del self._users[hash(file.digest)]
                 self.is_mostly_read.pop(file.digest, None)
                 for listener in self.unneeded_listeners:
                     listener(file.digest)
+        if not self._users:
+            self._users.clear()  # Only this gives the dictionary's memory back.
+
+    def _count(self, label: str, file: File, inputs: int, uses: int) -> None:
+        if label not in self.jobs:
+            self.jobs[label] = JobInputs()
+        job = self.jobs[label]
+        job.count(self._inventory.places(file.digest), file.size, inputs, uses)
+        if not job.uses:
+            del self.jobs[label]
+
+    def _on_moved(self, digest: str, before: Places, after: Places) -> None:
+        users = self._users.get(hash(digest))
+        if users is None:
+            return
+        if isinstance(users, _SharedInput):
+            size, uses = users.size, users.uses
+        else:
+            size, uses = self._size_for(users, digest), {users.label: 1}
+        if is_large(File("", digest, size, 0)):
+            for label, count in uses.items():
+                self.jobs[label].move(before, after, size, count)
+
+
+def _resized(file: File, shared: _SharedInput) -> File:
+    """The sums must stay right even if two records disagree about a size (D9)."""
+    return file._replace(size=shared.size)

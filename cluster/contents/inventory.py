@@ -11,89 +11,138 @@ what it lacks, and the report that follows corrects it.
 from __future__ import annotations
 
 from collections import deque
+from functools import lru_cache
 from typing import Callable, Container, Iterable, Mapping
 
 from cluster.frames import Holding, Presence
+from records.compat import NamedTuple
 from records.estimates import Estimate
 from records.needs import File
 
 FORGET_S = 600.0  # the holdings of a process that is absent this long are dropped
-_NOBODY: Mapping[str, Holding] = {}
+_NOTHING: Mapping[str, Holding | int] = {}
+
+
+class Places(NamedTuple):
+    """The writers that have a content or are receiving it, whether present or not."""
+
+    holders: tuple[str, ...] = ()
+    receivers: tuple[str, ...] = ()
+
+    @property
+    def all(self) -> tuple[str, ...]:
+        """Both kinds."""
+        return self.holders + self.receivers
+
+
+NOWHERE = Places()
+
+
+@lru_cache(maxsize=256)  # It also makes equal places one object.
+def _with(places: Places, writer: str, presence: Presence) -> Places:
+    holders = set(places.holders) - {writer}
+    receivers = set(places.receivers) - {writer}
+    if presence is not Presence.GONE:
+        (holders if presence is Presence.HERE else receivers).add(writer)
+    return Places(tuple(sorted(holders)), tuple(sorted(receivers)))
 
 
 class Inventory:
     """The holdings of all processes, by writer and by digest."""
 
     def __init__(self) -> None:
-        self.by_writer: dict[str, dict[str, Holding]] = {}  # includes recent GONE ones
-        self._by_digest: dict[str, dict[str, Holding]] = {}  # excludes them
+        # This includes recent GONE ones. Of an original that is there and has no
+        # estimates, only the number is kept, since a library may have 100,000.
+        self._by_writer: dict[str, dict[str, Holding | int]] = {}
+        self._places: dict[str, Places] = {}  # by digest
         self.incoming: dict[tuple[str, str], str] = {}  # writer, digest -> source
         self.version = 0  # grows with every change
         # Each is called with the writer, the digest and the new holding.
         self.listeners: list[Callable[[str, str, Holding], None]] = []
-        self._gone: deque[tuple[float, str, str, Holding]] = deque()  # oldest first
+        # It is called before those, with the digest, its old places and its new ones.
+        self.on_moved: Callable[[str, Places, Places], None] = lambda *change: None
+        self._gone: deque[tuple[float, str, str, int]] = deque()  # oldest first
         self._absent: dict[str, float] = {}  # writer -> since when
 
     def note(self, writer: str, digest: str, holding: Holding, now: float) -> None:
         """Take a report, unless a newer one is known."""
-        holdings = self.by_writer.setdefault(writer, {})
-        if digest in holdings and holdings[digest].number >= holding.number:
+        known = self.report(writer, digest)
+        if known is not None and known.number >= holding.number:
             return
-        self._unindex(writer, digest)
-        holdings[digest] = holding
+        is_plain = holding[1:] == (Presence.HERE, "", (), "")
+        holdings = self._by_writer.setdefault(writer, {})
+        holdings[digest] = holding.number if is_plain else holding
+        self._move(writer, digest, holding.presence)
         if holding.presence is Presence.GONE:
-            self._gone.append((now, writer, digest, holding))
-        else:
-            self._by_digest.setdefault(digest, {})[writer] = holding
-        if holding.presence is Presence.COMING:
+            self._gone.append((now, writer, digest, holding.number))
+        elif holding.presence is Presence.COMING:
             self.incoming[writer, digest] = holding.source
         self.version += 1
         for listener in self.listeners:
             listener(writer, digest, holding)
         self.expire(now)
 
-    def _unindex(self, writer: str, digest: str) -> None:
+    def _move(self, writer: str, digest: str, presence: Presence) -> None:
         self.incoming.pop((writer, digest), None)
-        if writer in self.copies(digest):
-            del self._by_digest[digest][writer]
-            if not self._by_digest[digest]:
-                del self._by_digest[digest]
+        before = self.places(digest)
+        after = _with(before, writer, presence)
+        if after == before:
+            return
+        if after == NOWHERE:
+            del self._places[digest]
+        else:
+            self._places[digest] = after
+        self.on_moved(digest, before, after)
 
     def expire(self, now: float) -> None:
         """Drop the old reports of contents that are gone."""
         # A node that missed a GONE has forgotten that writer altogether by now.
         while self._gone and self._gone[0][0] < now - 2 * FORGET_S:
-            _, writer, digest, holding = self._gone.popleft()
-            if self.by_writer.get(writer, _NOBODY).get(digest) is holding:
-                del self.by_writer[writer][digest]
+            _, writer, digest, number = self._gone.popleft()
+            report = self.report(writer, digest)
+            if report is not None and report.number == number:
+                del self._by_writer[writer][digest]
 
     def forget_absent(self, present: Container[str], now: float) -> None:
         """Drop the holdings of processes that have not been present for a long time."""
-        absent = [writer for writer in self.by_writer if writer not in present]
+        absent = [writer for writer in self._by_writer if writer not in present]
         self._absent = {writer: self._absent.get(writer, now) for writer in absent}
         for writer, since in self._absent.items():
             if now - since >= FORGET_S:
-                for digest in self.by_writer.pop(writer):
-                    self._unindex(writer, digest)
+                for digest in self._by_writer.pop(writer):
+                    self._move(writer, digest, Presence.GONE)
 
-    def copies(self, digest: str) -> Mapping[str, Holding]:
-        """Return the processes that have or are receiving a content, present or not."""
-        return self._by_digest.get(digest, _NOBODY)
+    def reported_by(self, writer: str) -> Iterable[str]:
+        """Return the digests for which a process has a `report`."""
+        return self._by_writer.get(writer, _NOTHING).keys()
 
-    def holders(self, digest: str) -> list[str]:
+    def report(self, writer: str, digest: str) -> Holding | None:
+        """Return a process's newest report about a content, if it is remembered."""
+        found = self._by_writer.get(writer, _NOTHING).get(digest)
+        return Holding(found, Presence.HERE, "") if isinstance(found, int) else found
+
+    def source_of(self, writer: str, digest: str) -> str:
+        """Return the id of the node that has sent a content to a process, or ''."""
+        report = self.report(writer, digest)
+        return report.source if report else ""
+
+    def places(self, digest: str) -> Places:
+        """Return where a content is."""
+        return self._places.get(digest, NOWHERE)
+
+    def holders(self, digest: str) -> tuple[str, ...]:
         """Return the writers that have a content completely, present or not."""
-        copies = self.copies(digest).items()
-        return [w for w, holding in copies if holding.presence is Presence.HERE]
+        return self._places.get(digest, NOWHERE).holders
 
     def estimates(self, digest: str) -> list[Estimate]:
         """Return the ways in which less than a whole content travels, best first."""
-        holdings = self.copies(digest).values()
+        reports = (self._by_writer[w][digest] for w in self.places(digest).all)
+        holdings = (each for each in reports if not isinstance(each, int))
         return sorted(each for holding in holdings for each in holding.estimates)
 
     def has(self, writer: str, digest: str) -> bool:
         """Return whether a process has a content completely."""
-        holding = self.copies(digest).get(writer)
-        return holding is not None and holding.presence is Presence.HERE
+        return writer in self._places.get(digest, NOWHERE).holders
 
     def travel(self, file: File, *writers: str) -> Estimate:
         """Return the least that travels of a content, with a base that these all have.
@@ -108,9 +157,7 @@ class Inventory:
 
     def has_all(self, writer: str, files: Iterable[File]) -> bool:
         """Return whether a process has all these contents completely."""
-        holdings = self.by_writer.get(writer, _NOBODY)
         for file in files:
-            holding = holdings.get(file.digest)
-            if holding is None or holding.presence is not Presence.HERE:
+            if writer not in self._places.get(file.digest, NOWHERE).holders:
                 return False
         return True

@@ -16,6 +16,8 @@ from records.digests import is_in_place
 from records.estimates import Estimates
 from records.record import SMALL_BYTES
 
+_UNKNOWN = Holding(0, Presence.GONE, "")
+
 
 class LocalContents:
     """What one process has, and what it is receiving on the leader's orders."""
@@ -104,8 +106,9 @@ class LocalContents:
             self._owner.emit(fetch)
 
     def _holding(self, digest: str) -> Holding:
-        unknown = Holding(0, Presence.GONE, "")
-        return self._inventory.copies(digest).get(self._writer, unknown)
+        report = self._inventory.report(self._writer, digest)
+        is_there = report is not None and report.presence is not Presence.GONE
+        return report if report and is_there else _UNKNOWN
 
     def _report(
         self,

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Callable, Iterable, Sequence
 
 from cluster.contents.demand import InputDemand, is_large
-from cluster.contents.inventory import Inventory
+from cluster.contents.inventory import Inventory, Places
 from cluster.effects import Acked, OnAcked
 from cluster.frames import Holding, Presence
 from cluster.owner import NEVER, Owner
@@ -195,7 +195,7 @@ class Acknowledger:
         adding.remaining = {
             digest: size
             for digest, size in sizes.items()
-            if digest in self._inputs.users and not self.has_other_copy(digest)
+            if self._inputs.is_needed(digest) and not self.has_other_copy(digest)
         }
         if adding.remaining:
             adding.total_bytes = sum(adding.remaining.values())
@@ -264,16 +264,33 @@ class Acknowledger:
 
     def has_other_copy(self, digest: str, in_memory: bool = False) -> bool:
         """Return whether another comrade has a large content; see `is_safe`."""
+        return self._is_copied(self._inventory.places(digest), in_memory)
+
+    def _is_copied(self, places: Places, in_memory: bool = False) -> bool:
         members = self._members
         return any(
             writer != members.writer
             and writer in members.present
             and not members.is_ghost(writer)
             and (in_memory or members.is_durable(members.present[writer]))
-            for writer in self._inventory.holders(digest)
+            for writer in places.holders
         )
 
-    def is_safe(self, record: Record, in_memory: bool = False) -> bool:
+    def unsent_count(self, in_memory: bool = False) -> float:
+        """Return how many tasks may lack a copy of a record or a small input."""
+        unconfirmed = self._not_copied if in_memory else self._not_on_disk
+        boxes = (box for box in self._replicas.keepers(in_memory) if box.was_equal)
+        count = min((box.backlog for box in boxes), default=NEVER)
+        return NEVER if unconfirmed.digests else count
+
+    def uncopied_count(self, label: str) -> int:
+        """Return how many tasks of a job may lack a copy of a large input."""
+        inputs = self._inputs.jobs.get(label)
+        return inputs.uncopied_uses(self._is_copied) if inputs else 0
+
+    def is_safe(
+        self, record: Record, in_memory: bool = False, counts_large: bool = True
+    ) -> bool:
         """Return whether a task could finish, or has, if this machine were lost now.
 
         Only with `in_memory` do the copies of comrades without durable storage count.
@@ -288,5 +305,5 @@ class Acknowledger:
         unconfirmed = self._not_copied if in_memory else self._not_on_disk
         if any(file.digest in unconfirmed.digests for file in record.needs.files):
             return False
-        large = self._inputs.bulky.get(record.key, ())
+        large = self._inputs.large_of(record) if counts_large else ()
         return all(self.has_other_copy(file.digest, in_memory) for file in large)

@@ -43,9 +43,7 @@ class HoldingReports:
             if writer in former:
                 routed[writer] = former[writer]
             else:
-                routed[writer] = dict.fromkeys(
-                    self._inventory.by_writer.get(writer, ())
-                )
+                routed[writer] = dict.fromkeys(self._inventory.reported_by(writer))
                 self._behind[peer, writer] = set(Presence)
         self._unsent[peer] = routed
 
@@ -66,16 +64,17 @@ class HoldingReports:
             if kinds <= patient and peer not in self._replicas.addressed:
                 continue
             unsent = self._unsent.get(peer, {}).get(writer, {})
-            known = self._inventory.by_writer.get(writer, {})
             while unsent and self._replicas.has_window(peer):
                 digests = list(islice(unsent, FRAME_HOLDINGS))
                 for digest in digests:
                     del unsent[digest]
-                holdings = {d: known[d] for d in digests if d in known}
+                reports = ((d, self._inventory.report(writer, d)) for d in digests)
+                holdings = {digest: each for digest, each in reports if each}
                 self._replicas.send_numbered(
                     peer, "HOLDS", {"w": writer, "h": holdings}, may_wait=bool(patient)
                 )
             if not unsent:
+                unsent.clear()  # Only this gives the dictionary's memory back.
                 del self._behind[peer, writer]
 
     def on_holds(self, peer: str, fields: Fields) -> None:

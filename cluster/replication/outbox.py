@@ -38,6 +38,7 @@ class Outbox:
         self.sent = 0  # the number of the last frame
         self.sent_at = 0.0
         self.flying: dict[int, list[str]] = {}  # unanswered frames -> their tasks
+        self.bulk: list[int] = []  # those of them that were taken from `rest`
         # Received.
         self.owed = 0  # the number of a frame whose GOT has been put off
         self.came: dict[str, None] = {}  # the tasks that a ghost sent since its mark
@@ -51,6 +52,11 @@ class Outbox:
         """Return whether the peer may not have the current version of a task."""
         is_flying = any(key in keys for keys in self.flying.values())
         return is_flying or self.holds(key)
+
+    @property
+    def backlog(self) -> int:
+        """At least the number of the waiting tasks that the peer may lack."""
+        return len(self.rest) + sum(len(self.flying[number]) for number in self.bulk)
 
     def holds(self, entry: str | Mark) -> bool:
         """Return whether a task or a mark is still to be sent."""

@@ -3,7 +3,8 @@
 Pure (D6). This module knows records and peers, but not who should run what.
 
 Each peer has an Outbox of the tasks that it lacks, those with live runs first. At most
-WINDOW frames are unanswered. A peer that does not wait for a change gets it together
+WINDOW frames are unanswered, and only BULK_WINDOW of those have waiting tasks, so that
+a grant is never far behind. A peer that does not wait for a change gets it together
 with others (`SendUrgency`), since a frame costs it more than a record does. A *mark*
 asks whether the peer has everything before it on disk; a link keeps its order, so one
 answer covers all of that. What can wait goes along with the peer's next frame, which is
@@ -11,7 +12,8 @@ a heartbeat at the latest.
 
 Where copies may differ (on a new link, or when heartbeats show another root hash), each
 side sends its 256 branch hashes, receives the leaves of those that differ (Merkle,
-1987), and sends its records in those leaves. The cost follows the difference.
+1987), and sends its records in those leaves. The cost follows the difference. A
+comrade that is catching up does not compare, or all others would send it the same.
 
 A ghost is a peer that lacks only the tasks that it runs. It uses this class too, with
 its clairvoyant as the only peer.
@@ -38,11 +40,12 @@ from cluster.frames import Fields, Mark
 from cluster.owner import Owner
 from cluster.replication.outbox import COMPARE, Entries, Outbox
 from cluster.replication.persistence import Persistence
-from records.hashtree import FAN, leaf_of
+from records.hashtree import FAN
 from records.record import SMALL_BYTES, Record, Run
 from taskqueue import Queue
 
-WINDOW = 8  # unanswered frames to one peer
+WINDOW, BULK_WINDOW = 8, 3  # unanswered frames to one peer
+CATCHING_UP_S = 2.0  # after a frame that says that more waiting tasks follow
 SOON_S, LATER_S = 0.05, 1.0  # changes that a peer does not wait for collect this long
 FRAME_RECORDS = 200  # in one frame, but no more than about ...
 FRAME_BYTES = 32768  # ... this many bytes: 5 ms of a 64 Mbit/s link
@@ -116,6 +119,7 @@ class Replication:
         self.addressed: set[str] = set()  # the peers that get a frame in this turn
         self._marks = 0
         self._alone_since = -1.0
+        self._caught_up_at = 0.0
 
     # --- peers ------------------------------------------------------------------------
 
@@ -229,11 +233,7 @@ class Replication:
         """Send and write whatever is due."""
         for _, box in sorted(self.boxes.items()):
             if box.differing:
-                leaves = box.differing
-                box.differing = set()
-                for key in self._queue.records:  # 0.05 s for 100,000
-                    if leaf_of(key) in leaves:
-                        self._put(box, key, is_old=True)
+                self._put_differing(box)
             for mark in list(box.asked):
                 if self._files.issuperset(mark.files):
                     box.asked.remove(mark)
@@ -243,6 +243,14 @@ class Replication:
                 has_more = self._send_next(box)
         self._settle()
         self._disk.flush(is_alone=lambda: not self.comrades)
+
+    def _put_differing(self, box: Outbox) -> None:
+        """Queue the tasks of the leaves that differ: finished ones, then by age."""
+        records = self._queue.records
+        keys = [k for leaf in box.differing for k in self._queue.hashes.keys_in(*leaf)]
+        box.differing = set()
+        for key in sorted(keys, key=lambda k: (k in records.live, records.head(k)[:2])):
+            self._put(box, key, is_old=True)
 
     def is_waiting(self) -> bool:
         """Return whether an acknowledgement here or at a peer awaits some event."""
@@ -295,7 +303,8 @@ class Replication:
         if box.purged < self._queue.purged.changes:
             self._send_purged(box)
         elif isinstance(head, str):
-            return self._send_records(box, entries)
+            has_room = bool(box.first) or len(box.bulk) < BULK_WINDOW
+            return has_room and self._send_records(box, entries)
         elif head is not None:
             del entries[head]
             self._send_mark(box, head)
@@ -343,9 +352,15 @@ class Replication:
         if outputs:
             self._owner.emit(Push(box.peer, outputs))
         if texts:
-            fields = {"r": list(texts.values())}
-            may_wait = all(map(self.is_routine, texts))
+            fields: dict[str, object] = {"r": list(texts.values())}
+            is_bulk = entries is box.rest
+            if is_bulk and len(entries) > FRAME_RECORDS:
+                fields["more"] = True
+            may_wait = not is_bulk and all(map(self.is_routine, texts))
             self.send_numbered(box.peer, "RECORDS", fields, texts, may_wait)
+            box.bulk += [box.sent] if is_bulk else []
+        if not entries:
+            entries.clear()  # Only this gives the dictionary's memory back.
         return len(entries) < count_before
 
     # --- receiving --------------------------------------------------------------------
@@ -357,6 +372,8 @@ class Replication:
     def _on_records(self, box: Outbox, fields: Fields) -> None:
         frames.parse_number(fields)
         texts = frames.parse_records(fields)
+        if fields.get("more") is True and not box.ghost:
+            self._caught_up_at = self._owner.now + CATCHING_UP_S
         self.source = box.peer
         try:
             merged = self._queue.merge(texts)
@@ -380,9 +397,10 @@ class Replication:
 
     def _on_got(self, box: Outbox, fields: Fields) -> None:
         number = frames.parse_number(fields)
-        if not self.has_window(box.peer):
+        if box.rest or not self.has_window(box.peer):
             self._owner.turn_by(self._owner.now)
         box.flying = {n: keys for n, keys in box.flying.items() if n > number}
+        box.bulk = [n for n in box.bulk if n > number]
 
     def _on_mark(self, box: Outbox, fields: Fields) -> None:
         part = frames.parse_mark(fields)
@@ -416,7 +434,10 @@ class Replication:
 
     def root_for(self, peer: str) -> str:
         """Return the root hash for a heartbeat, or '' while more is under way."""
-        return "%x" % self._queue.root if self.is_sent(peer) else ""
+        return "%x" % self._queue.root if self._may_compare(peer) else ""
+
+    def _may_compare(self, peer: str) -> bool:
+        return self.is_sent(peer) and self._owner.now >= self._caught_up_at
 
     def _on_heartbeat(self, box: Outbox, fields: Fields) -> None:
         """Compare copies if the peer's root hash keeps differing."""
@@ -427,7 +448,7 @@ class Replication:
         elif root:  # While tasks run, some change is nearly always on its way.
             box.differs += 1 if box.root in ("", root) else MOVING
         box.root = root or box.root
-        if box.differs >= DIFFERS and self.is_sent(box.peer):
+        if box.differs >= DIFFERS and self._may_compare(box.peer):
             box.differs = 0
             box.rest[COMPARE] = None
 

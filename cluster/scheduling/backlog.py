@@ -25,6 +25,7 @@ from cluster.contents.traces import Traces
 from cluster.frames import Holding, Presence
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.eligibility import asks_of
+from cluster.scheduling.job_index import JobIndex
 from cluster.scheduling.job_programs import JobPrograms
 from cluster.scheduling.peaks import Peaks, size_class
 from cluster.scheduling.verdicts import Verdicts
@@ -35,6 +36,7 @@ from cluster.scheduling.waiting_groups import (
     remove_by_age,
 )
 from conditions import Condition, ConditionKind
+from records.folding import FoldedRecord
 from records.keys import hash64
 from records.record import UNFINISHED, Record, Shape, State
 from records.submitter import demands_of, lookups_for
@@ -78,13 +80,14 @@ class Backlog:
         self.search = search
         self.inventory = inventory
         self.chains = Chains(queue)
-        self.inputs = InputDemand(self.chains)
+        self.inputs = InputDemand(self.chains, inventory)
         self.disks = DiskDemand()
         self.traces = Traces()
         self.verdicts = Verdicts(self._on_verdict)
         self.requirements: Counter[str] = Counter()  # of the unfinished tasks
         self.workers: dict[str, Worker] = {}  # those that are present, by writer
         self.unfinished: deque[Record] = deque()  # by age
+        self.jobs = JobIndex(queue)
         self.groups = WaitingGroups()
         self.peaks = Peaks()
         self.programs = JobPrograms()
@@ -107,6 +110,7 @@ class Backlog:
 
     def follow(self, record: Record, old: State | None, new: State | None) -> None:
         """Update the groups after one change of the queue."""
+        self.jobs.on_change(record, old, new)
         self.chains.on_change(record, old, new)
         self.inputs.on_change(record, old, new)
         self.disks.on_change(record, new)
@@ -226,7 +230,7 @@ class Backlog:
         if record.runs and record.living():  # It has its place in a range.
             self.groups.move(record, None)
             return
-        large = self.inputs.bulky.get(record.key, ())
+        large = self.inputs.large_of(record)
         for file in large:
             if not self.is_available(file.digest):
                 self._starve(record, file.digest)
@@ -354,10 +358,11 @@ class Backlog:
     def scan(self) -> bool:
         """Continue placing tasks and searching; return whether more remains."""
         live = self.queue.records.live
+        moves: dict[tuple[Shape, str], Shape | None] = {}
         for _ in range(min(SCAN, len(self._unplaced))):
             record = self._unplaced.popleft()
             if live.get(record.key) is record and record.state is State.WAITING:
-                self.place(record)
+                self._place_like_others(record, moves)
         # A purge may cover tasks that were never seen here.
         if self._purged != self.queue.purged.changes:
             self._purged = self.queue.purged.changes
@@ -368,6 +373,21 @@ class Backlog:
                 return True
         is_searching = any(search.left for search in self.searches.values())
         return is_searching or bool(self._unplaced)
+
+    def _place_like_others(
+        self, record: Record, moves: dict[tuple[Shape, str], Shape | None]
+    ) -> None:
+        """Spare a folded task's needs, if one of its group and job has just moved."""
+        former = record.group_shape
+        is_typical = isinstance(record, FoldedRecord) and not record.origin
+        if not (is_typical and former and record.label) or self._apart:
+            return self.place(record)
+        alike = former, record.label
+        if moves.get(alike) is None:
+            self.place(record)
+            moves[alike] = record.group_shape
+        else:
+            self.groups.move(record, moves[alike])
 
     def _continue_search(self, condition: Condition, search: ConditionSearch) -> bool:
         """Examine some more tasks; return whether the search is complete."""

@@ -153,7 +153,7 @@ class CopyOrders:
 
     def _is_needed(self, digest: str) -> bool:
         scheduler = self._scheduler
-        return digest in scheduler.inputs.users or digest in scheduler.traces.needed()
+        return scheduler.inputs.is_needed(digest) or digest in scheduler.traces.needed()
 
     def review(self) -> None:
         """Adopt an earlier leader's transfers, and end those that are pointless."""
@@ -264,10 +264,10 @@ class CopyOrders:
     def _best_sources(self, file: File, target: Worker) -> list[Worker]:
         """Return the equally good sources for a copy, the least busy first."""
         digest = file.digest
-        copies = self._inventory.copies(digest)
+        source_of = self._inventory.source_of
         workers = self._scheduler.workers
         holders = {w for w in self._inventory.holders(digest) if w in workers}
-        origins = {writer for writer in holders if not copies[writer].source}
+        origins = {writer for writer in holders if not source_of(writer, digest)}
         failed = self._backoffs.get(digest, {}).get(target.writer, NO_BACKOFF).source
         ranked: dict[tuple[bool, bool, bool, bool, int], list[Worker]] = {}
         for writer in sorted(self.keepers(digest)):

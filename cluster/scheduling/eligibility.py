@@ -208,9 +208,9 @@ def disk_needed(pairing: Pairing) -> int:
     """Return the room for a task, and for its files in place that are yet to come."""
     if not pairing.needs.data.is_large or pairing.is_at_home:
         return pairing.disk
-    copies = pairing.context.inventory.copies
+    places = pairing.context.inventory.places
     writer = pairing.worker.writer
-    absent = (f for f in pairing.whole_inputs if writer not in copies(f.digest))
+    absent = (f for f in pairing.whole_inputs if writer not in places(f.digest).all)
     return pairing.disk + sum([f.size for f in absent if is_in_place(f.digest)])
 
 

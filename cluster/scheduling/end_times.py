@@ -352,10 +352,9 @@ class EndTimes:
         if not (forecast.is_measured or self._context.traces.packs_of(pairing.record)):
             # The caller's first task will show what they are, unless it takes longer.
             return forecast.task_s(forecast.caller) < LOADING_S
-        reports = self._context.inventory.by_writer.get(worker.writer, {})
-        holdings = (
-            reports.get(file.digest) for file in move_costs.absent_packs(pairing)
-        )
+        report = self._context.inventory.report
+        packs = move_costs.absent_packs(pairing)
+        holdings = (report(worker.writer, file.digest) for file in packs)
         return any(not each or each.presence is Presence.COMING for each in holdings)
 
     def has_use_for_packs(self, record: Record, now: float) -> bool:

@@ -201,9 +201,9 @@ class Forecast:
 
     def _sending_s(self, pairing: Pairing) -> float:
         """Return the caller's processor time for that. Tasks share a common input's."""
-        users = pairing.context.inputs.users
+        users_of = pairing.context.inputs.users_of
         size = move_costs.divided_bytes(pairing) / self.history.most_unfinished
         for file in pairing.whole_inputs:
-            size += move_costs.input_bytes(pairing, [file]) / users[file.digest]
+            size += move_costs.input_bytes(pairing, [file]) / users_of(file.digest)
         pace = self._speeds.processor_pace(self.caller.name)
         return (size + self._result_bytes) * move_costs.BYTE_S * pace

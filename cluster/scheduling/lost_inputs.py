@@ -73,7 +73,7 @@ class LostInputs:
         if home is None:
             del self.since[digest]
             return
-        report = scheduler.inventory.by_writer.get(home.writer, {}).get(digest)
+        report = scheduler.inventory.report(home.writer, digest)
         changed = report.changed if report else ""
         if waited_s < (CHANGED_S if changed else UNREPORTED_S):
             return
@@ -81,9 +81,8 @@ class LostInputs:
         for key in list(islice(sorted(keys), SCAN)):
             keys.remove(key)
             task = scheduler.queue.records.live.get(key)
-            files = [
-                f for f in scheduler.inputs.bulky.get(key, ()) if f.digest == digest
-            ]
+            large = scheduler.inputs.large_of(task) if task else ()
+            files = [file for file in large if file.digest == digest]
             if task is not None and task.state is State.WAITING and files:
                 if is_in_place(digest):
                     cause = INPUT_CHANGED.format(_cut(files[0].name))

@@ -80,7 +80,7 @@ def divided_bytes(pairing: Pairing) -> int:
     """Return the bytes yet to travel of the inputs that a task reads in parts."""
     if not pairing.needs.data.divisible:
         return 0
-    files = set(pairing.context.inputs.bulky.get(pairing.record.key, ()))
+    files = set(pairing.context.inputs.large_of(pairing.record))
     return input_bytes(pairing, list(files.difference(pairing.whole_inputs)))
 
 

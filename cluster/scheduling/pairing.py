@@ -128,7 +128,7 @@ class Pairing:
     @property
     def whole_inputs(self) -> Sequence[File]:
         """The large inputs that the worker must have. It reads any others in parts."""
-        files = self.context.inputs.bulky.get(self.record.key, ())
+        files = self.context.inputs.large_of(self.record)
         if not self.needs.data.divisible or self.choice.way is Way.PLAIN:
             return files
         if self.is_at_home or self.context.caller_of(self.record) is None:
@@ -143,7 +143,7 @@ class Pairing:
             return False
         if data.is_large and not context.inputs.is_mostly_read.get(file.digest):
             return True
-        is_copied = worker.writer in context.inventory.copies(file.digest)
+        is_copied = worker.writer in context.inventory.places(file.digest).all
         return not is_copied and 2 * file.size + DISK_MARGIN_BYTES > worker.free_disk
 
     def first_against(self, rules: Iterable[Rule]) -> Rule | None:

@@ -23,6 +23,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from enum import Enum
 from functools import partial
+from operator import attrgetter
 from typing import Callable
 
 from cluster.frames import Holding, Order, Presence
@@ -87,7 +88,7 @@ class Placement:
         owner = self._owner
         transfers = self.transfers
         has_copies = (
-            self._inputs.bulky or transfers.under_way or self._inventory.incoming
+            self._inputs.jobs or transfers.under_way or self._inventory.incoming
         )
         if not (has_copies or scheduler.end_times.review_at < NEVER):
             self.reset()
@@ -157,11 +158,13 @@ class Placement:
         workers = self._scheduler.workers.items()
         comrades = {writer: one for writer, one in workers if not one.clairvoyant}
         if comrades.keys() != self._comrades.keys():
-            tasks = self._inputs.bulky if len(comrades) > 1 else {}
+            has_any = len(comrades) > 1 and self._inputs.jobs
+            tasks = self._scheduler.unfinished if has_any else ()
+            keys = list(map(attrgetter("key"), tasks))
             self._ended = -1
             self._spread_at = 0.0
-            self._unsafe = deque(tasks)
-            self._unspread = {writer: deque(tasks) for writer in comrades}
+            self._unsafe = deque(keys)
+            self._unspread = {writer: deque(keys) for writer in comrades}
         self._comrades = comrades
 
     def _on_bulky(self, key: str) -> None:
@@ -171,7 +174,8 @@ class Placement:
                 todo.append(key)
 
     def _on_holding(self, writer: str, digest: str, holding: Holding) -> None:
-        was_dropped = holding.presence is Presence.GONE and digest in self._inputs.users
+        is_gone = holding.presence is Presence.GONE
+        was_dropped = is_gone and self._inputs.is_needed(digest)
         if was_dropped and not self.transfers.has_failed(digest, writer):
             self._comrades = {}  # So the next round makes the lists again.
 
@@ -181,7 +185,8 @@ class Placement:
         """Attempt the first tasks of a list; drop those that are done."""
         batch = [todo.popleft() for _ in range(min(BATCH, len(todo)))]
         live = self._scheduler.queue.records.live
-        keys = [key for key in dict.fromkeys(batch) if key in self._inputs.bulky]
+        tasks = filter(None, map(live.get, dict.fromkeys(batch)))
+        keys = [task.key for task in tasks if self._is_bulky(task)]
         keys.sort(key=lambda key: live[key].state is not State.WAITING)
         kept = []
         blocked = []
@@ -205,6 +210,11 @@ class Placement:
         todo.extendleft(reversed(kept))
         todo.extend(blocked)
 
+    def _is_bulky(self, record: Record) -> bool:
+        """Its group tells that at less cost than its needs, which may be folded."""
+        shape = record.group_shape
+        return shape.is_bulky if shape else bool(self._inputs.large_of(record))
+
     def _yields(self, record: Record) -> bool:
         """Return whether a task gets no spare copy now."""
         kind = record.label or record.key, id(record.group_shape)
@@ -224,7 +234,7 @@ class Placement:
         return outcome
 
     def _copy_among(self, comrades: set[str], key: str) -> CopyOutcome:
-        files = self._inputs.bulky[key]
+        files = self._inputs.large_of(self._scheduler.queue.records.live[key])
         wanted = min(COPIES, len(comrades))
         unsafe = [
             f
@@ -295,14 +305,14 @@ class Placement:
 
     def _spread(self, worker: Worker, key: str) -> CopyOutcome:
         """See to it that one comrade has each large input of a task."""
-        files = self._inputs.bulky[key]
+        record = self._scheduler.queue.records.live[key]
+        files = self._inputs.large_of(record)
         keepers = self.transfers.keepers
         if self._inventory.has_all(worker.writer, files):
             return CopyOutcome.DONE
         missing = [file for file in files if worker.writer not in keepers(file.digest)]
         if not missing:
             return CopyOutcome.MOVING
-        record = self._scheduler.queue.records.live[key]
         now = self._owner.now
         if not self._scheduler.room.allows_spreading(record, worker.writer, now):
             return CopyOutcome.BLOCKED

@@ -49,7 +49,7 @@ class Candidate:
 
     def __init__(self, record: Record, scheduler: Scheduler, transfers: CopyOrders):
         self.record = record
-        self.files = scheduler.inputs.bulky[record.key]
+        self.files = scheduler.inputs.large_of(record)
         self.held: dict[str, int] = {}  # by writer; `size` if it has or is getting all
         self.size = self.copies = 0
         inventory = scheduler.inventory
@@ -143,7 +143,7 @@ class PrefetchRound:
         bulky = [group for group in scheduler.groups.in_turn() if group.shape.is_bulky]
         for group in bulky:
             for record in list(islice(group.upcoming(), most)):
-                files = scheduler.inputs.bulky[record.key]
+                files = scheduler.inputs.large_of(record)
                 if not all(scheduler.is_available(file.digest) for file in files):
                     scheduler.place(record)  # It leaves its group until they are back.
                 elif likeness_of(record) in fitting or any(

@@ -354,7 +354,7 @@ class Scheduler(Backlog):
         has_any = False
         first_turn = self.groups.turn_of(group.first)
         for record in islice(group.upcoming(), SCAN):
-            files = self.inputs.bulky[record.key]
+            files = self.inputs.large_of(record)
             if record.needs.data.divisible:
                 has_any = True  # The answer also depends on the worker's free space.
                 if INPUTS.forbids(Pairing(self, worker, record, now)):
@@ -376,7 +376,7 @@ class Scheduler(Backlog):
         yield from (record for _, _, record in sorted(copied))
 
     def _count_copies(self, digest: str) -> int:
-        return len({*self.inventory.copies(digest), *self.ordered.get(digest, ())})
+        return len({*self.inventory.places(digest).all, *self.ordered.get(digest, ())})
 
     def should_try_another(self, worker: Worker, record: Record, now: float) -> bool:
         """Return whether a task failed on a worker, and waits for a different one."""

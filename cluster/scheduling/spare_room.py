@@ -6,11 +6,13 @@ only fill the disks on which its tasks are to run.
 
 from __future__ import annotations
 
+from collections import Counter
+
 from cluster.scheduling.backlog import Backlog
 from records.compat import NamedTuple
 from records.record import Record
 
-REVIEW_S, TASK_S = 0.5, 2e-3  # An answer holds this long, plus this for each task.
+REVIEW_S = 0.5  # An answer holds this long.
 JOBS_MAX = 100  # whose answers are remembered
 
 
@@ -58,35 +60,33 @@ class SpareRoom:
     def _examine(self, record: Record, now: float) -> RoomForJob:
         backlog = self._backlog
         submitter = record.needs.submitter
-        keys = backlog.queue.labels.get(record.label) or [record.key]
-        inputs = backlog.inputs.bulky
-        sizes = {f.digest: f.size for key in keys for f in inputs.get(key, ())}
-        total = sum(sizes.values())
-        largest = max(sizes.values(), default=0)
+        inputs = backlog.inputs.of_job(record)
+        total = sum(inputs.sizes.values())
+        largest = inputs.largest
         home = submitter.node if submitter else record.home.node
         comrades = (w for w in backlog.workers.values() if not w.clairvoyant)
         others = [w for w in comrades if w.lasting_id != home and not w.stuck]
-        copied: set[str] = set()
+        writers = {worker.writer for worker in others}
+        held: Counter[str] = Counter()  # bytes by writer, with those on their way
+        uncopied_bytes = 0
+        for places, size in inputs.sizes.items():
+            held.update(dict.fromkeys(places.all, size))
+            uncopied_bytes += size * writers.isdisjoint(places.all)
         spare_bytes = 0
         for_all = set()
         for worker in others:
-            reported = backlog.inventory.by_writer.get(worker.writer, {})
-            known = sizes.keys() & reported.keys()
-            held = [d for d in known if worker.writer in backlog.inventory.copies(d)]
-            copied.update(held)
             # A task needs room for its inputs once more when it runs.
             room = max(worker.free_disk - max(worker.reserve, largest), 0)
-            held_bytes = sum(map(sizes.__getitem__, held))
+            held_bytes = held[worker.writer]
             if room + held_bytes >= largest:
                 spare_bytes += room
             if room + held_bytes >= total:
                 for_all.add(worker.writer)
-        uncopied_bytes = total - sum(map(sizes.__getitem__, copied))
         return RoomForJob(
             total,
             uncopied_bytes,
             is_enough=spare_bytes >= uncopied_bytes,
             is_known=all(worker.free_disk for worker in others),
             for_all=frozenset(for_all),
-            until=now + REVIEW_S + TASK_S * len(keys),
+            until=now + REVIEW_S,
         )

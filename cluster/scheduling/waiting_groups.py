@@ -33,14 +33,14 @@ OwnerGroups = List[Tuple[Rank, "WaitingGroup"]]
 
 def owner_for_turns(record: Record) -> str:
     """Return the owner under which a task's waiting group is listed."""
-    return record.owner if record.needs.has_workspace else SEVEN_FIELDS
+    return record.owner if record.common_needs.has_workspace else SEVEN_FIELDS
 
 
 def job_for_turns(record: Record) -> str:
     """Return the name of the job with which a task shares its turns."""
-    if not record.needs.has_workspace:
+    if not record.common_needs.has_workspace:
         return SEVEN_FIELDS
-    return record.label or f"{record.owner} {record.needs.at_most}"
+    return record.label or f"{record.owner} {record.common_needs.at_most}"
 
 
 class Share:
@@ -107,7 +107,7 @@ class WaitingGroup:
             tasks = self.open[index][1].tasks
             yield tasks[depth]
             if depth + 1 < len(tasks):
-                heappush(heap, (cores + tasks[0].needs.cores, depth + 1, index))
+                heappush(heap, (cores + tasks[0].common_needs.cores, depth + 1, index))
             if depth == 0 and index + 1 < len(self.open):
                 heappush(heap, (self.open[index + 1][1].job.cores, 0, index + 1))
 
@@ -185,7 +185,7 @@ class WaitingGroups:
 
     def is_at_limit(self, record: Record) -> bool:
         """Return whether --at-most forbids another run of a task's job."""
-        return 0 < record.needs.at_most <= self.running(record)
+        return 0 < record.common_needs.at_most <= self.running(record)
 
     def on_change(self, record: Record, old: State | None, new: State | None) -> None:
         """Count a task and its runs. One that no longer waits leaves its group."""
@@ -203,7 +203,7 @@ class WaitingGroups:
             new_runs = runs - before
             if new_runs > 0:
                 self._turns += 1
-            cores = new_runs * record.needs.cores
+            cores = new_runs * record.common_needs.cores
             self._count(self._owners, record.owner, tasks, new_runs, cores)
             self._count(self._jobs, job_for_turns(record), tasks, new_runs, cores)
 
@@ -284,7 +284,13 @@ class WaitingGroups:
 def _rank(record: Record, owner: Share, job: Share) -> Rank:
     is_foreign = record.group_shape is not None and record.group_shape.is_foreign
     shares = owner.cores, owner.turn, job.cores, job.turn
-    return (-record.needs.priority, is_foreign, *shares, record.order, record.key)
+    return (
+        -record.common_needs.priority,
+        is_foreign,
+        *shares,
+        record.order,
+        record.key,
+    )
 
 
 def insert_by_age(tasks: deque[Record], record: Record) -> None:

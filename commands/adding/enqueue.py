@@ -73,15 +73,16 @@ async def add_to_queue(
     tasks: list[NewTask],
     wait_for_files: bool = True,
     is_tied: bool = False,
-    is_quiet: bool = False,
+    is_continuation: bool = False,
     is_followed: bool = False,
 ) -> list[Record]:
     """Add tasks, all or none, and return their records. The list is used up.
 
     With `wait_for_files`, it returns once their inputs are on a second machine. With
-    `is_tied`, the tasks are deleted if the caller leaves before that. `is_quiet` omits
-    all warnings. `is_followed` omits the warning about tasks that cannot start, because
-    the wait that follows will give it.
+    `is_tied`, the tasks are deleted if the caller leaves before that. `is_followed`
+    omits the warning about tasks that cannot start, because the wait that follows will
+    give it. A continuation of a map's first tasks says nothing, and does not wait for
+    another comrade, which may be slow.
     """
     core = call.core
     if not tasks:
@@ -97,7 +98,9 @@ async def add_to_queue(
             final_versions.watch(call, record)
         outcome.resolve(acked)
 
-    adding = core.add(on_added, tasks, time.time(), wait_for_files, call.owner)
+    adding = core.add(
+        on_added, tasks, time.time(), wait_for_files, call.owner, not is_continuation
+    )
 
     progress = spawn(_show_progress(call, adding))
     try:
@@ -107,11 +110,11 @@ async def add_to_queue(
     if acked.error:
         error_class = IdTaken if acked.is_id_taken else Refused
         raise error_class(acked.error, nothing_added=True)
-    if acked.note and not is_quiet:
+    if acked.note:
         call.err(acked.note)
     call.unwaited.update(acked.keys)
     added = [record for record in map(core.queue.records.get, acked.keys) if record]
-    if is_tied or is_quiet or is_followed:
+    if is_tied or is_continuation or is_followed:
         return added
     said = {""}  # A task that can start has '' as its obstacle.
     for record in added[-CHECKED_MAX:]:

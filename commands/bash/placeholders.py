@@ -41,6 +41,9 @@ from records.compat import NamedTuple
 WORKSPACE = "LEORONIC_WORKSPACE"  # on the node, the absolute path of the workspace
 NUMBER, ROOT = "#", "root"  # the parts that are not taken from a value
 SIMPLE = re.compile(r"\{(#|\.|/|//|/\.|)\}")
+# The most that one shell's quoting adds to a value, and the most that it multiplies.
+QUOTING_CHARS, ESCAPED = 60, 4
+UTF8_BYTES = 4  # of a character
 
 _PLAIN = re.compile(r"[A-Za-z0-9_@%+:./-][A-Za-z0-9_@%+:./=,-]*")
 _ARITHMETIC = re.compile(r"[-+*/%0-9. ]+|0[xX][0-9a-fA-F]+")
@@ -284,6 +287,22 @@ class Template:
         if self._delimiters and self._count_delimiters(command) != self._documents:
             raise PlaceholderError("it would end the here-document that it is in")
         return "".join([*assignments, command])
+
+    def is_sure_to_fit(self, rows: Sequence[Sequence[str]], most_bytes: int) -> bool:
+        """Return True only if `fill` gives each row a command of at most so many bytes.
+
+        This is much quicker than trying them all.
+        """
+        contexts = [hole.contexts for hole in self._holes.values()]
+        quotings = {context.quoting for each in contexts for context in each}
+        if self._delimiters or not quotings <= {*_REFERENCES, Quoting.COMMENT}:
+            return False
+        values = max(map(len, rows), default=0)
+        chars = max(map(len, map("".join, rows)), default=0) + QUOTING_CHARS * values
+        text = len(self._rest) + sum(len(each.before) for each in self._holes.values())
+        depth: int = max(map(len, contexts), default=0)
+        size: int = (text * max(values, 1) + chars * len(contexts)) * ESCAPED**depth
+        return UTF8_BYTES * size <= most_bytes
 
     def _count_delimiters(self, text: str) -> int:
         return sum(line.lstrip("\t") in self._delimiters for line in text.split("\n"))

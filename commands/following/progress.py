@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import re
 import time
-from collections import Counter, deque
 from typing import TYPE_CHECKING, Iterator
 
 from commands.following import fetches, reasons, time_left
 from commands.following.causes import sending_advice
 from commands.following.held_machines import HeldMachines
-from commands.following.lookup import awaited, is_open, title
-from commands.following.task_list import TaskList
+from commands.following.lookup import title
+from commands.following.task_counts import TaskCounts
 from commands.port.call import Call
 from commands.port.columns import cut
 from commands.port.errors import Refused
@@ -29,7 +28,7 @@ if TYPE_CHECKING:
     from cluster.scheduling.capacity import Worker
 
 UPDATE_S = 0.5
-TASKS_PER_EXTRA_S = 50000  # counting takes time, so a long list is counted less often
+SAMPLES_PER_EXTRA_S = 2000  # Tasks that are all unlike are examined less often.
 LOG_S = 5.0
 LEARNING_S = 1.0  # for which `why` reads finished tasks; the first ones matter most
 BAR_CHARS, BAR_CHARS_MIN = 20, 5
@@ -50,17 +49,13 @@ TO_DISKLESS = {
 class Progress:
     """Follows the tasks of one wait. `is_logged` asks for lines without a terminal."""
 
-    def __init__(self, call: Call, records: TaskList, is_logged: bool) -> None:
+    def __init__(self, call: Call, tasks: TaskCounts, is_logged: bool) -> None:
         core = call.core
         self._call = call
-        self._total = len(records)
+        self._tasks = tasks
+        self._total = tasks.total
         # The lines of make's calls would overwrite each other, and its own.
         self._is_one_of_many = call.caller.is_tool and call.name == "run"
-        # Only the line on a terminal needs these, for the time left.
-        self._unfinished = awaited(core, records) if call.caller.is_terminal(2) else []
-        self._unfinished.reverse()
-        self._finished: deque[Record] = deque(maxlen=time_left.SAMPLE_TASKS)
-        self._coming: dict[str, int] = {}  # bytes of undelivered results, by task
         self._seen_version = -1, -1
         # Output may be about to appear, so only a silent wait draws its line at once.
         self._update_at = core.now + (0.0 if is_logged else UPDATE_S)
@@ -82,50 +77,38 @@ class Progress:
         has_news = self._is_logged and self._counts != self._logged_counts
         return min(update_at, self._log_at if has_news else NEVER)
 
-    async def update(self, records: TaskList) -> None:
-        """Show the progress, given all tasks that are not known to have succeeded.
-
-        Raise Refused if none of the remaining tasks can ever start.
-        """
+    async def update(self) -> None:
+        """Show the progress. Raise Refused if no remaining task can ever start."""
         call = self._call
         core = self._call.core
+        tasks = self._tasks
+        samples = tasks.samples()
         self._seen_version = core.queue.version, core.members.version
-        self._update_at = core.now + UPDATE_S + len(records) / TASKS_PER_EXTRA_S
+        self._update_at = core.now + UPDATE_S + len(samples) / SAMPLES_PER_EXTRA_S
         if self._is_one_of_many:
             self._update_at += LOG_S
-        live = records.among(core.queue.records.live)
-        unfinished = [record for record in live if is_open(core, record.key)]
-        self._coming = dict(self._coming_results(records))
-        left = len(unfinished) + len(self._coming)
-        states = Counter(records.states())
-        self._counts = f"{self._total - left}/{self._total} finished"
-        for state in (State.RUNNING, State.FAILED):
-            if states[state]:
-                self._counts += f", {states[state]} {state.value}"
-        if call.caller.is_terminal(2) and left and not self._is_one_of_many:
-            call.progress(self._line(unfinished, is_running=states[State.RUNNING] > 0))
+        coming, coming_bytes = tasks.coming()
+        done = self._total - len(tasks.open) - coming
+        self._counts = f"{done}/{self._total} finished"
+        for state, keys in (State.RUNNING, tasks.running), (State.FAILED, tasks.failed):
+            if keys:
+                self._counts += f", {len(keys)} {state.value}"
+        is_drawn = call.caller.is_terminal(2) and not self._is_one_of_many
+        if is_drawn and samples:
+            call.progress(self._line(samples, done))
+        elif is_drawn and coming:
+            size = format_size(coming_bytes)
+            call.progress(f"receiving the results of {counted(coming)}: {size}")
         self._log()
-        # The list is in reverse, so this keeps the first task of each group.
-        firsts = {id(r.group_shape): r for r in unfinished if r.state is State.WAITING}
+        firsts = {
+            id(r.group_shape): r for r in samples[::-1] if r.state is State.WAITING
+        }
         waiting = sorted(firsts.values())[:EXPLAINED_MAX]
         self._explain_standstill(waiting)
         for message in self._held.news(waiting):
             call.err(message)
-        if not self._coming:
-            await self._check_hope(unfinished)
-
-    def _coming_results(self, records: TaskList) -> Iterator[tuple[str, int]]:
-        """Yield the items for `_coming`. No record is unpacked a second time."""
-        core = self._call.core
-        away = core.deliveries.away
-        for index, key in enumerate(records.keys):
-            if (
-                key in away
-                and core.deliveries.is_coming(key)
-                and not is_open(core, key)
-            ):
-                known = self._coming.get(key)
-                yield key, _result_bytes(records[index]) if known is None else known
+        if not coming:
+            await self._check_hope(samples)
 
     def _explain_standstill(self, waiting: list[Record]) -> None:
         """Say once if a task waits for a machine with its programs or size."""
@@ -140,13 +123,13 @@ class Progress:
                 self._call.err(f"{title(record)} waits for another machine. {why}")
                 return
 
-    def _advice(self, unfinished: list[Record]) -> str:
+    def _advice(self, samples: list[Record]) -> str:
         """Say whether the caller's machine may be switched off, if there are others."""
         from cluster.departure import Departure, PowerOffAnswer
 
         call = self._call
         self._departure = self._departure or Departure(call.core, own_writer(call))
-        leave = self._departure.decide(unfinished)
+        leave = self._departure.decide(samples, self._tasks.are_many)
         if leave is PowerOffAnswer.ALONE:
             return ""
         if leave is PowerOffAnswer.NO_ROOM:
@@ -158,17 +141,14 @@ class Progress:
         advice = MAY_LEAVE if leave is PowerOffAnswer.YES else MAY_MOSTLY_LEAVE
         return TO_DISKLESS[advice] if self._departure.relies_on_memory else advice
 
-    def _line(self, unfinished: list[Record], is_running: bool) -> str:
+    def _line(self, samples: list[Record], done: int) -> str:
         core = self._call.core
-        if not unfinished:
-            size = format_size(sum(self._coming.values()))
-            return f"receiving the results of {counted(len(self._coming))}: {size}"
-        advice = self._advice(unfinished)
+        advice = self._advice(samples)
         tail = f"  {advice}" if advice else ""
         room = max(self._call.caller.columns - 1 - len(tail), TEXT_CHARS_MIN)
-        fetchers = fetches.fetchers_for(core, unfinished)
-        if not fetchers and (self._total == 1 or not is_running):
-            next_task = unfinished[-1]
+        fetchers = fetches.fetchers_for(core, samples)
+        if not fetchers and (self._total == 1 or not self._tasks.running):
+            next_task = samples[0]
             text = reasons.ending(next_task)
             why = reasons.reason(core, next_task, is_plain=True)
             text += f": {why}" if why else ""
@@ -177,27 +157,23 @@ class Progress:
             if len(text) > room and (not advice or advice.startswith(MUST_STAY)):
                 return text
             return cut(text, room) + tail
-        for text in self._wordings(self._time_left(unfinished), fetchers):
+        for text in self._wordings(self._time_left(samples), fetchers):
             if len(text) <= room:
                 break
         width = min(BAR_CHARS, room - len(f"{text}  []"))
         if width >= BAR_CHARS_MIN and self._total > 1:
-            done = self._total - len(unfinished) - len(self._coming)
             filled = width * done // self._total
             text += f"  [{('#' * filled).ljust(width, '.')}]"
         return cut(text, room) + tail
 
-    def _time_left(self, unfinished: list[Record]) -> str:
+    def _time_left(self, samples: list[Record]) -> str:
         core = self._call.core
-        earlier = self._unfinished
-        self._unfinished = unfinished
-        self._finished.extend(x for x in reversed(earlier) if not is_open(core, x.key))
-        if len({record.label for record in unfinished}) > 1:
+        if len({record.label for record in samples}) > 1:
             return ""  # One job's tasks say nothing about another's.
-        running = [record for record in unfinished if record.state is State.RUNNING]
-        waiting = len(unfinished) - len(running)
+        running = [record for record in samples if record.state is State.RUNNING]
+        waiting = len(self._tasks.open) - len(running)
         # A quick failure says little about the tasks that succeed.
-        alike = [x for x in self._finished if x.label == unfinished[0].label]
+        alike = [x for x in self._tasks.ended if x.label == samples[0].label]
         sample = [x for x in alike if x.state is State.DONE] or alike
         seconds = time_left.estimate(core, sample, running, waiting, time.time())
         return f", {format_duration(max(seconds, 1))} left" if seconds else ""
@@ -232,35 +208,45 @@ class Progress:
                 self._logged_counts = self._counts
                 self._log_at = now + LOG_S
 
-    async def _check_hope(self, left: list[Record]) -> None:
-        blocker = ""
-        for record in left:
-            blocker = reasons.hopeless(self._call.core, record)
-            if not blocker:
-                return
-            await self._call.checkpoint()
+    async def _check_hope(self, samples: list[Record]) -> None:
+        if not await self._blocker_of(samples):
+            return
+        live = self._call.core.queue.records.live
+        left = [live[key] for key in self._tasks.open]
+        blocker = await self._blocker_of(left)
         if blocker:
             raise Refused(
                 f"{counted(len(left))} can't start: {blocker}. "
-                f"See: leoronic_why {left[-1].shown}"
+                f"See: leoronic_why {left[0].shown}"
             )
 
+    async def _blocker_of(self, records: list[Record]) -> str:
+        """Return why the first task can never start, if none of them can."""
+        blocker = ""
+        for record in reversed(records):
+            blocker = reasons.hopeless(self._call.core, record)
+            if not blocker:
+                break
+            await self._call.checkpoint()
+        return blocker
 
-async def reason_to_stay(call: Call, job: str, tasks: TaskList) -> str:
+
+async def reason_to_stay(call: Call, job: str) -> str:
     """Say why the progress line of a job asks to keep this machine on, or return ""."""
     from cluster.departure import Departure, PowerOffAnswer
 
     core = call.core
-    if not any(is_open(core, key) for key in tasks.keys):
-        return ""
     departure = Departure(core, own_writer(call))
     deadline = core.now + LEARNING_S
     while departure.learn(job) and core.now < deadline:
         await call.checkpoint()
-    unfinished = [x for x in awaited(core, tasks) if is_open(core, x.key)]
-    leave = departure.decide(unfinished)
+    tasks = core.scheduler.jobs.open_of(job)
+    if tasks is None:
+        return ""
+    samples = tasks.samples()
+    leave = departure.decide(samples, len(samples) < tasks.count)
     precautions = core.scheduler.precautions
-    is_attended = any(precautions.is_attended(x, core.now) for x in unfinished[-1:])
+    is_attended = precautions.is_attended(samples[-1], core.now)
     advice = MUST_STAY_FOR_NOW if leave is PowerOffAnswer.NOT_YET else MUST_STAY
     text = departure.why and f"{advice}: {departure.why}"
     if leave is PowerOffAnswer.NOT_YET and is_attended:
@@ -271,8 +257,3 @@ async def reason_to_stay(call: Call, job: str, tasks: TaskList) -> str:
 def own_writer(call: Call) -> str:
     """Return the writer of the node on the caller's machine."""
     return call.ghost or call.core.me.writer
-
-
-def _result_bytes(record: Record) -> int:
-    large = reasons.detail(record).get("large", ())
-    return record.result_manifest().size + sum(file.size for file in large)

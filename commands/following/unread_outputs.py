@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import deque
 from contextlib import suppress
+from itertools import repeat
 from typing import Iterable, Sequence
 
 from cluster.awaited_outputs import OutputReader
@@ -54,7 +55,7 @@ class UnreadOutputs:
         """Keep the outputs of these tasks."""
         if not self._has_streams:
             return
-        self._reader.unread.update(dict.fromkeys(records.keys, ()))
+        self._reader.unread.update(zip(records.keys, repeat(None)))
         for number, record in enumerate(records, 1):
             self._reader.note(newest(self._call.core, record))
             if number % BATCH_TASKS == 0:
@@ -67,10 +68,12 @@ class UnreadOutputs:
     def __exit__(self, *problem: object) -> None:
         self._call.core.readers.active.remove(self._reader)
         self._reader.unread.clear()
+        self._reader.outputs.clear()
 
     def on_printed(self, record: Record) -> None:
         """Let a task's outputs go."""
-        outputs = self._reader.unread.pop(record.key, ())
+        self._reader.unread.pop(record.key, None)
+        outputs = self._reader.outputs.pop(record.key, ())
         self._copied_bytes -= self._copied.pop(record.key, 0)
         digests = {content.digest for content in outputs}
         store = self._call.role.store

@@ -6,7 +6,12 @@ from contextlib import closing
 from typing import Sequence
 
 from commands.inputs import choosing
-from commands.inputs.choosing import ChosenInputs, InputRequest
+from commands.inputs.input_request import (
+    ChosenInputs,
+    InputRequest,
+    parse_inputs,
+    parse_reply,
+)
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.software.survey import Survey, parse_survey
@@ -16,7 +21,7 @@ from node.workspace.snapshot import Inputs
 class InputReading:
     """Choosing and storing input files on a node ('' is this one), in batches."""
 
-    reply: ChosenInputs  # once `begin` has returned
+    reply: ChosenInputs  # of the portion for which `begin` has last returned
 
     def __init__(
         self,
@@ -43,16 +48,18 @@ class InputReading:
         return survey
 
     async def begin(self) -> None:
-        """Wait for the choice of files, and until the first batch is on this node."""
+        """Wait for a portion's choice of files, and until its first batch is here."""
         answer = await self._replies.next()
-        self.reply = await self._call.in_thread(choosing.parse_reply, answer)
+        self.reply = await self._call.in_thread(parse_reply, answer)
         await self._fetch(self.reply.inputs)
 
     async def advance(self) -> None:
         """Wait until more inputs are on this node, and append them to the reply's."""
-        batch = choosing.parse_inputs(await self._replies.next())
-        while self._replies.has_next and not self._node:  # A ghost's take time to come.
-            batch += choosing.parse_inputs(await self._replies.next())
+        batch = parse_inputs(await self._replies.next())
+        missing = len(self.reply.parts) - len(self.reply.inputs)
+        # A ghost's take time to come.
+        while self._replies.has_next and len(batch) < missing and not self._node:
+            batch += parse_inputs(await self._replies.next())
         await self._fetch(batch)
         self.reply.inputs.extend(batch)
 

@@ -52,6 +52,11 @@ class CallFiles(NamedTuple):
     common: Collection[str]  # had by every one of several tasks
     nearby: Collection[str]  # sent because the line runs code
     is_forced: Callable[[str], bool]  # by --send
+    # If these are the files of only a portion of a map:
+    share: float = 1.0  # its part of the rows
+    other_bytes: int = 0  # what the other portions have, or are expected to have
+    was_large: bool = False  # for an earlier one
+    stored: Collection[str] = ()  # the shared files that an earlier one has stored
 
 
 class CopyPlan(NamedTuple):
@@ -72,9 +77,13 @@ def plan_copies(contents: ContentStore, files: CallFiles, copying: Copying) -> C
     least = max(contents.copy_limit // DIVISIBLE_FILE, SMALL_BYTES)
     shared = (path for path in files.common if sizes.get(path, 0) > least)
     plan = CopyPlan(divisible=sorted(p for p in shared if _is_data(files, p)))
-    is_large = _is_large(contents, sum(sizes.values()))
+    total = sum(sizes.values()) + files.other_bytes
+    is_large = files.was_large or _is_large(contents, total)
     if not (is_large or copying is Copying.NEVER):
         return plan
+    if files.stored:
+        sizes = {path: sizes[path] for path in sizes.keys() - files.stored}
+        files = files._replace(sizes=sizes)
     data = _may_stay(contents, files)
     staying = _staying(contents, files, copying, data)
     _check_room(contents, files, sizes.keys() - staying, data - staying)
@@ -121,8 +130,9 @@ def _may_stay(contents: ContentStore, files: CallFiles) -> set[str]:
     room = min(limit, free_bytes(contents.folder) // FREE_SHARE) // SMALL_FILES
     data = set()
     for path in sorted(sizes, key=lambda path: (path not in files.shared, sizes[path])):
-        if sizes[path] <= max(min(room, limit // SMALL_FILE), TINY_BYTES):
-            room -= sizes[path]
+        share = 1.0 if path in files.shared else files.share
+        if sizes[path] <= max(min(room * share, limit // SMALL_FILE), TINY_BYTES):
+            room -= int(sizes[path] / share)
         elif _is_data(files, path) and not survey.is_written(f"{files.top}/{path}"):
             data.add(path)
     return data
@@ -172,7 +182,7 @@ def _bytes_in_use(
     from node.contents.versions import hash_of_status, versions_of
 
     size = 0
-    needed = contents.needed()
+    needed = contents.needed(contents.held.copy())
     for path in nlargest(LARGE_FILES_MAX, paths, key=files.sizes.__getitem__):
         kept = (
             v

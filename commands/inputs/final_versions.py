@@ -8,14 +8,22 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from commands.following import lookup
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import CommandError
 from node.futures import Event, spawn
-from records.record import Record
+from records.compat import NamedTuple
+from records.record import Label, Record
 
-_watched: dict[tuple[str, int], Event] = {}  # by label and the time of an add
+
+class _Watch(NamedTuple):
+    """The adds of one unfinished job, and the event that follows their notes."""
+
+    adds: dict[int, str]  # by their times: the node with the files, or '' for this one
+    is_noted: Event
+
+
+_watched: dict[str, _Watch] = {}  # by label
 
 
 def listed_us(record: Record) -> int:
@@ -29,38 +37,38 @@ def watch(call: Call, record: Record) -> None:
     submitter = record.needs.submitter
     if not (record.label and record.value and submitter):
         return
-    add = record.label, listed_us(record)
-    if (submitter.above or submitter.home or submitter.paths) and add not in _watched:
-        _watched[add] = Event(call.role.loop.timers)
-        spawn(_note_at_end(call, record))
+    if not (submitter.above or submitter.home or submitter.paths):
+        return
+    is_new = record.label not in _watched
+    if is_new:
+        _watched[record.label] = _Watch({}, Event(call.role.loop.timers))
+    node = "" if record.home.node == call.core.me.node_id else record.home.node
+    _watched[record.label].adds[listed_us(record)] = node
+    if is_new:
+        spawn(_note_at_end(call, record.label))
 
 
 async def await_noted(call: Call, label: str) -> None:
     """If a job has ended, wait until an edit can no longer be taken for its output."""
-    for add in [add for add in _watched if add[0] == label]:
-        if add in _watched and not _open_keys(call, label):
-            await _watched[add].wait()
+    if label in _watched and not _is_open(call, Label(label)):
+        await _watched[label].is_noted.wait()
 
 
-def _open_keys(call: Call, label: str) -> list[str]:
-    keys = call.core.queue.labels.get(label, ())
-    return [key for key in keys if lookup.is_open(call.core, key)]
+def _is_open(call: Call, label: Label) -> bool:
+    is_growing = label.name in call.core.deliveries.growing_jobs()
+    return is_growing or call.core.scheduler.jobs.open_of(label) is not None
 
 
-async def _note_at_end(call: Call, record: Record) -> None:
+async def _note_at_end(call: Call, label: Label) -> None:
     from commands.inputs.outside_versions import note_final_versions
 
-    core = call.core
-    label = record.label
+    adds = _watched[label].adds
     try:
-        keys = _open_keys(call, label)
-        while keys or label.name in core.deliveries.growing_jobs():
-            await call.wait_for_change()
-            while keys and not lookup.is_open(core, keys[-1]):
-                keys.pop()
-            keys = keys or _open_keys(call, label)
-        node = "" if record.home.node == core.me.node_id else record.home.node
-        with suppress(CommandError):
-            await remote_work.run_on(call, node, note_final_versions, listed_us(record))
+        while adds:
+            while _is_open(call, label):
+                await call.wait_for_change()
+            at = next(iter(adds))
+            with suppress(CommandError):
+                await remote_work.run_on(call, adds.pop(at), note_final_versions, at)
     finally:
-        _watched.pop((label, listed_us(record))).set()
+        _watched.pop(label).is_noted.set()

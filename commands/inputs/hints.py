@@ -9,8 +9,9 @@ from itertools import islice
 from typing import Sequence
 
 from commands.bash.mentions import fragments
-from commands.inputs.choosing import ChosenInputs, existing_paths
+from commands.inputs.choosing import existing_paths
 from commands.inputs.directory_listing import project_above
+from commands.inputs.input_request import ChosenInputs
 from commands.inputs.report import NAMES_SHOWN, omissions
 from commands.machines import live
 from commands.port import remote_work

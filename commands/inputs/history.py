@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Iterable, Mapping, Sequence
 
-from commands.inputs.choosing import ChosenInputs
+from commands.inputs.input_request import ChosenInputs
 from commands.port import remote_work
 from commands.port.call import Call
 from node.contents.manifest import DIGEST, BadManifest, Kind, read_outline

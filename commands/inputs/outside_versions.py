@@ -83,12 +83,16 @@ class SpellingCollector:
     def __init__(self, tree: Tree, home: str) -> None:
         self._tree = tree
         self._home = home.rstrip("/")
-        self._shared: list[str] = []
+        self._shared: dict[str, None] = {}
         self._by_row: list[Sequence[str]] = []
 
     def add_shared(self, mentions: Iterable[Mention]) -> None:
         """Take in what all tasks name."""
-        self._shared += self._spellings(mentions)
+        self._shared.update(dict.fromkeys(self._spellings(mentions)))
+
+    def begin_portion(self) -> None:
+        """Forget the rows so far."""
+        self._by_row = []
 
     def add_row(self, mentions: Iterable[Mention]) -> None:
         """Take in what the next row names."""
@@ -101,7 +105,7 @@ class SpellingCollector:
         programs = self._programs(called, environ)
         in_code: dict[str, None] = {}
         first_row = [each for row in self._by_row[:1] for each in row]
-        waiting = [*code, *programs, *self._shared[:IN_CODE_MAX], *first_row]
+        waiting = [*code, *programs, *list(self._shared)[:IN_CODE_MAX], *first_row]
         left_bytes = code_variables.BYTES_MAX
         for file in waiting:
             text = code.get(file, "")
@@ -114,7 +118,7 @@ class SpellingCollector:
                     in_code[spelling] = None
                     waiting.append(spelling)
         by_row = self._by_row if any(self._by_row) else ()
-        return SpelledPaths(self._shared, list(in_code), programs, by_row)
+        return SpelledPaths(list(self._shared), list(in_code), programs, by_row)
 
     def _programs(self, names: Iterable[str], environ: Mapping[str, str]) -> list[str]:
         paths = filter(None, (probing.find_program(name, environ) for name in names))

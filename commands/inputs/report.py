@@ -5,8 +5,8 @@ from __future__ import annotations
 import shlex
 from typing import Iterable, Iterator, Mapping, Sequence
 
-from commands.inputs.choosing import UNSENDABLE, ChosenInputs, InputPart
 from commands.inputs.copy_plan import CopyPlan
+from commands.inputs.input_request import UNSENDABLE, ChosenInputs, InputPart
 from commands.port.wording import amount, counted, listed
 from leoronic.inputs.file_choice import Omission, Reason
 from node.terminal import printable
@@ -63,24 +63,55 @@ def _only(reply: ChosenInputs, reasons: Sequence[Reason]) -> ChosenInputs:
     return reply._replace(shared=shared, parts=parts)
 
 
-def summary(reply: ChosenInputs, stdin_bytes: int = 0, verb: str = "sends") -> str:
-    """Return one line about what is sent and left out; '' if there is neither."""
-    names = list(dict.fromkeys(name for part in _parts(reply) for name in part.named))
-    names = ["./" if name == "." else name for name in names]
-    items = [listed(names, NAMES_SHOWN)] if names else []
-    if reply.small_files:
-        items.append(counted(len(reply.small_files), "small file") + " nearby")
-    if stdin_bytes:
-        items.append("standard input")
-    clauses = []
-    if items:
-        clauses.append(
-            f"{verb} {', '.join(items)} ({amount(reply.size + stdin_bytes)})"
+class Totals:
+    """What the portions of a call send and leave out."""
+
+    def __init__(self) -> None:
+        self.copies = CopyPlan()
+        self.left_out: dict[Omission, None] = {}
+        self._first_names: list[str] = []
+        self._name_count = self._small_count = self._size = 0
+        self._shared: set[str] = set()  # the names that all portions have
+
+    def add(self, reply: ChosenInputs) -> None:
+        """Take in a portion."""
+        named = dict.fromkeys(name for part in _parts(reply) for name in part.named)
+        names = ["./" if n == "." else n for n in named if n not in self._shared]
+        self._first_names = [*self._first_names, *names][:NAMES_SHOWN]
+        self._name_count += len(names)
+        self._shared.update(reply.shared.named)
+        self._small_count = len(reply.small_files)
+        self._size += reply.size
+        self.left_out.update(dict.fromkeys(omissions(reply)))
+        self.copies = CopyPlan(
+            in_place_bytes=self.copies.in_place_bytes + reply.copies.in_place_bytes,
+            avoidable_bytes=self.copies.avoidable_bytes + reply.copies.avoidable_bytes,
         )
-    left_out = omissions(reply)
-    if left_out:
-        clauses.append("left out " + ", ".join(_by_reason(left_out)))
-    return "; ".join(clauses)
+
+    def summary(self, stdin_bytes: int = 0, verb: str = "sends") -> str:
+        """Return one line about what is sent and left out; '' if there is neither."""
+        more = self._name_count - len(self._first_names)
+        items = [", ".join(self._first_names)] if self._first_names else []
+        items = [f"{items[0]} and {more} more"] if more else items
+        if self._small_count:
+            items.append(counted(self._small_count, "small file") + " nearby")
+        if stdin_bytes:
+            items.append("standard input")
+        clauses = []
+        if items:
+            size = amount(self._size + stdin_bytes)
+            clauses.append(f"{verb} {', '.join(items)} ({size})")
+        if self.left_out:
+            left_out = sorted(self.left_out, key=lambda each: not each.is_named)
+            clauses.append("left out " + ", ".join(_by_reason(left_out)))
+        return "; ".join(clauses)
+
+
+def summary(reply: ChosenInputs, stdin_bytes: int = 0, verb: str = "sends") -> str:
+    """Return `Totals.summary` for a call that has one portion."""
+    totals = Totals()
+    totals.add(reply)
+    return totals.summary(stdin_bytes, verb)
 
 
 def copy_note(copies: CopyPlan) -> str:

@@ -87,10 +87,18 @@ class Selector:
         # Inside the tree:
         self._forced: list[str] = []  # the directories of --send
         self._forced_files: set[str] = set()
-        self._walked: dict[str, FileChoice] = {}  # by directory
+        self._walked: dict[str, FileChoice | None] = {}  # by directory
         self._named: set[str] = set()  # paths that the line is sure to follow
         # Named links that the line may or may not follow, and the paths of --send.
         self._maybe_followed: set[str] = set()
+
+    def begin_portion(self, named_outside: Iterable[str]) -> None:
+        """Forget what only earlier rows of a map have needed."""
+        self.named_outside = set(named_outside)
+        self._walked = dict.fromkeys(self._walked)
+        if not self.tree.followed:  # Otherwise `reach` may need them.
+            self._named.clear()
+        self.tree.forget_listings()
 
     def reach(self, path: str, runs_code: bool) -> Reach:
         """Return whether the command would follow the last link before a path."""
@@ -278,9 +286,9 @@ class Selector:
         if not self._sends_folders:
             self.unsent_folders.add(path or ".")
             return
-        if path not in self._walked:
-            self._walked[path] = self._contents(location)
-        contents = self._walked[path]
+        contents = self._walked[path] = self._walked.get(path) or self._contents(
+            location
+        )
         choice.paths.update(contents.paths)
         choice.named.update(contents.named)
         choice.omitted.update(contents.omitted)

@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from cluster.core import Core
     from commands.port.call import CallContext
     from node.view.caller.kept_versions import Span
-    from taskqueue import Queue
 
 ANSWER_S = 30.0  # A sweep looks at every kept file.
 REST_S, REST_FACTOR = 0.25, 50  # between sweeps, which may take a fiftieth of the time
@@ -30,12 +29,12 @@ SPANS_MAX = 2000  # in one request, which must fit a frame; later ones are joine
 FOREVER_NS = 2**63 - 1
 
 
-def visible_spans(queue: Queue, caller: str) -> set[Span]:
+def visible_spans(core: Core, caller: str) -> set[Span]:
     """Return the times as of which unfinished tasks see the files of a submitter."""
-    records = queue.records.live.values()
+    jobs = core.scheduler.jobs
     spans = set()
-    unstarted = Counter(record.label for record in records if not record.runs)
-    for record in records:
+    stopping = (r for runs in core.scheduler.runs.values() for _, r in runs.each())
+    for record in (*jobs.samples(), *stopping):
         submitter = record.needs.submitter
         label = record.label
         if submitter and submitter.node == caller and record.needs.file(DIRECTORY_NAME):
@@ -44,7 +43,11 @@ def visible_spans(queue: Queue, caller: str) -> set[Span]:
                 start_ns = 0
                 end_ns = FOREVER_NS
             elif record.needs.queue_conditions:  # It sees what its job's runs find.
-                has_begun = unstarted[label] < len(queue.labels.get(label, ()))
+                unfinished = jobs.open_of(label)
+                unstarted = (
+                    unfinished.count - len(unfinished.with_runs) if unfinished else 0
+                )
+                has_begun = unstarted < len(core.queue.labels.get(label, ()))
                 added_ns = max(start_ns, int(record.added * 1e9))
                 end_ns = FOREVER_NS if has_begun or record.runs else added_ns
             spans.add((start_ns, end_ns))
@@ -57,7 +60,7 @@ async def sweep(control: CallContext, node: str) -> bool:
     core = cast("Core", control.role.core)
     answer = await ask(node, Service.KEPT, ANSWER_S)
     if answer.get("has_any"):
-        found = visible_spans(core.queue, answer["lasting_id"])
+        found = visible_spans(core, answer["lasting_id"])
         found.update((at, at or FOREVER_NS) for at in _listings(control))
         spans = sorted(found)
         if len(spans) > SPANS_MAX:

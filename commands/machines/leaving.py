@@ -5,7 +5,7 @@ Only commands/setup/leave.py calls these verbs.
 
 from __future__ import annotations
 
-from typing import Iterator, Mapping, cast
+from typing import Callable, Iterator, Mapping, cast
 
 from commands.machines.nodes import QUIET_S, WAIT_S, node_state, nodes_called
 from commands.port.call import Call
@@ -88,11 +88,15 @@ async def _copy(call: Call, node: str) -> None:
     """Fetch the contents that matter, unless another comrade has them on its disk."""
     core = call.core
     role = call.role
-    needed = core.needed_contents()
+    results = core.needed_contents(())
+
+    def is_needed(digest: str) -> bool:
+        return digest in results or core.may_be_input(digest)
+
     wanted: dict[Content, bool] = {}  # whether it is an input
     for key in [*core.queue.records.live, *core.queue.records.packed]:
         record = core.queue.records.get(key)
-        wanted.update(_irreplaceable(record, needed) if record else ())
+        wanted.update(_irreplaceable(record, is_needed) if record else ())
         await call.checkpoint()
     for (size, digest), is_input in wanted.items():
         holders = (each for each in core.holders(digest) if each != node)
@@ -114,16 +118,18 @@ async def _copy(call: Call, node: str) -> None:
                 )
 
 
-def _irreplaceable(record: Record, needed: set[str]) -> Iterator[tuple[Content, bool]]:
+def _irreplaceable(
+    record: Record, is_needed: Callable[[str], bool]
+) -> Iterator[tuple[Content, bool]]:
     """Yield a task's outputs, and the inputs and results that are nowhere else."""
     for file in record.needs.files:
-        if file.digest in needed:
+        if is_needed(file.digest):
             yield Content(file.size, file.digest), True
     run = record.runs.get(record.telling_run() or "")
     if run is not None and record.state not in UNFINISHED:
         delivered = run.results if record.brought else []
         for content in run.outputs:
-            if content not in delivered or content.digest in needed:
+            if content not in delivered or is_needed(content.digest):
                 yield content, False
 
 

@@ -11,7 +11,13 @@ from typing import Iterable, Sequence
 
 from commands.following import causes, fetches, reasons
 from commands.overview.job_explanation import one_line
-from commands.overview.tally import Tally, count_safe, tally_jobs, time_left
+from commands.overview.tally import (
+    Tally,
+    count_safe,
+    tally_jobs,
+    tally_unnamed,
+    time_left,
+)
 from commands.port.call import Call
 from commands.port.columns import GAP, cut, table_lines, width_of
 from commands.port.short_names import ShortNames
@@ -24,7 +30,7 @@ from records.units import format_duration
 ELASTIC = ("JOB", "FINISHED", "OWNER", "DIRECTORY", "RESULT")
 ELASTIC_COLUMNS_MIN = 9
 RESULT_COLUMNS_MIN = 24  # for a count of failures and two machines
-EXAMINED_MAX = 100  # of a job's tasks in one state, to find machines and causes
+EXAMINED_MAX = 100  # of a job's failures, to find machines and causes
 MACHINES_SHOWN = 3
 
 
@@ -42,14 +48,7 @@ async def census(call: Call, labels: Iterable[str]) -> tuple[list[Tally], list[T
     The unfinished tasks without a name form one job for each owner and directory.
     """
     named = await tally_jobs(call, labels)
-    unnamed: dict[tuple[str, str], Tally] = {}
-    for record in call.core.scheduler.unfinished:
-        if not record.label:
-            source = record.owner, record.home
-            if source not in unnamed:
-                unnamed[source] = Tally("", record.key, record.order)
-            unnamed[source].keys[record.state].append(record.key)
-    active = [tally for tally in (*named, *unnamed.values()) if tally.is_active]
+    active = [tally for tally in (*named, *tally_unnamed(call)) if tally.is_active]
     active.sort(key=lambda tally: (not tally.count(State.RUNNING), tally.age))
     finished = [tally for tally in named if not tally.is_active]
     return active, sorted(finished, key=lambda tally: (-tally.end, -tally.age))
@@ -82,7 +81,7 @@ async def job_rows(
             if is_full and tally.label:
                 rows[-1] = rows[-1]._replace(command=first.template or first.command)
             if is_full and tally.is_active:
-                safe = await count_safe(call, tally)
+                safe = count_safe(call.core, tally)
                 rows[-1].cells["SAFE"] = "all" if safe == tally.total else str(safe)
         await call.checkpoint()
     return rows
@@ -92,13 +91,11 @@ def _active_row(call: Call, tally: Tally, first: Record) -> JobRow:
     now = time.time()
     notes = []
     left = time_left(call, tally, now)
-    keys = tally.keys[State.RUNNING] + tally.keys[State.WAITING][:EXAMINED_MAX]
-    tasks = filter(None, map(call.core.queue.records.live.get, keys))
-    fetchers = fetches.fetchers_for(call.core, tasks)
+    fetchers = fetches.fetchers_for(call.core, tally.samples)
     if fetchers:
         notes.append(fetches.sentence(fetchers))
     if not tally.count(State.RUNNING):
-        waiting = call.core.queue.records.get(tally.keys[State.WAITING][0])
+        waiting = tally.first_waiting
         reason = reasons.reason(call.core, waiting, is_plain=True) if waiting else ""
         notes += ["waiting: " + reason] if reason else []
     if tally.count(State.FAILED):
@@ -156,7 +153,7 @@ def _source(record: Record) -> dict[str, str]:
 def _failures(call: Call, tally: Tally) -> list[str]:
     """Say how many tasks failed and where, and then why, if that is known."""
     count = tally.count(State.FAILED)
-    failed = tally.latest(call, State.FAILED, EXAMINED_MAX)
+    failed = tally.latest_failures(call.core, EXAMINED_MAX)
     text = f"{count} failed" if tally.is_active else f"{count}/{tally.total} failed"
     where = listed(causes.machines_of(failed), MACHINES_SHOWN)
     if where:

@@ -22,7 +22,7 @@ from commands.port.short_names import ShortNames
 from commands.port.wording import counted
 from commands.tasks import get_queue, output_files
 from node.terminal import printable
-from records.record import Label, Record, State
+from records.record import Label, Record
 from records.units import format_duration, format_size
 
 TASK_HEADINGS = ("TASK", "ID", "MACHINE", "TIME", "")
@@ -108,7 +108,7 @@ class LiveScreen:
             self._census = await job_tables.census(call, current_labels(call))
         active, finished = self._census
         screen, machines = await _begin(call, active, width, height - bool(finished))
-        running = _running(call, active)
+        running = _running(active)
         kept = min(len(running) + 2, TASK_LINES_KEPT) if running else 0
         screen.add(machines.lines(screen.room - kept, screen.room))
         screen.add(_task_lines(call, running, memory, width, screen.room))
@@ -152,16 +152,9 @@ async def _add_finished(
     return ".. and " + folded(hidden, "older job" if rows else "finished job")
 
 
-def _running(call: Call, active: list[Tally]) -> list[Record]:
+def _running(active: list[Tally]) -> list[Record]:
     """Return the running tasks: the oldest of each job, then the second, and so on."""
-    live = call.core.queue.records.live
-    turns = (
-        turn
-        for tally in active
-        for turn in enumerate(
-            sorted(filter(None, map(live.get, tally.keys[State.RUNNING])))
-        )
-    )
+    turns = (turn for tally in active for turn in enumerate(tally.running))
     return [record for _, record in sorted(turns)]
 
 

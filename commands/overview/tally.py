@@ -1,55 +1,96 @@
 """The tasks of each job by state, each counted once by its newest try.
 
-Finished records are packed, so this reads only their heads.
+The counts come from cluster/scheduling/job_index.py, so a large job costs no more.
 """
 
 from __future__ import annotations
 
-from typing import Iterable
+from typing import TYPE_CHECKING, Iterable
 
+from cluster.scheduling.job_index import OpenTasks
 from commands.following.time_left import SAMPLE_TASKS, estimate
 from commands.port.call import Call
-from commands.tasks import get_queue
 from records.record import Record, State
 
-SAFETY_BATCH = 1000  # tasks examined between two checkpoints
+if TYPE_CHECKING:
+    from cluster.core import Core
+
+SEARCHED_MAX = 500  # of a job's latest ends, for those of one state
+EXACT_MAX = 500  # unfinished tasks that are examined one by one for SAFE
 
 
 class Tally:
-    """The keys of one job's tasks. Finished ones are in the order of their ends."""
+    """One job at one moment."""
 
-    def __init__(self, label: str, first: str, age: int = 0) -> None:
+    def __init__(self, label: str, unfinished: OpenTasks | None) -> None:
         self.label = label  # "" for tasks that belong to no job
-        self.first, self.age = first, age  # the key and the order of its oldest task
+        self.unfinished = unfinished
+        self.samples = unfinished.samples() if unfinished else []  # oldest first
+        self.running = [each for each in self.samples if each.state is State.RUNNING]
+        self.first, self.age = "", 0  # the key and the order of its oldest task
         self.end = 0.0  # of its last task, once all have finished
-        self.keys: dict[State, list[str]] = {state: [] for state in State}
+        self.counts = dict.fromkeys(State, 0)
         self.undelivered = 0  # These are among the failed.
+
+    @classmethod
+    def of_job(cls, core: Core, label: str) -> Tally:
+        """Count the tasks with a label."""
+        jobs = core.scheduler.jobs
+        job = jobs.counts[label]
+        tally = cls(label, jobs.open_of(label))
+        tally.age, tally.first = jobs.first_of(label)
+        tally.counts = {state: job.count(state) for state in State}
+        tally.undelivered = job.undelivered
+        tally.end = 0.0 if tally.is_active else job.end
+        return tally
+
+    @classmethod
+    def of_unnamed(cls, tasks: OpenTasks) -> Tally:
+        """Count unfinished tasks without a label."""
+        tally = cls("", tasks)
+        tally.age, tally.first = tally.samples[0].order, tally.samples[0].key
+        tally.counts[State.RUNNING] = len(tally.running)
+        tally.counts[State.WAITING] = tasks.count - len(tally.running)
+        return tally
 
     def count(self, state: State) -> int:
         """Return the number of its tasks in a state."""
-        return len(self.keys[state])
+        return self.counts[state]
 
     @property
     def total(self) -> int:
         """The number of its tasks."""
-        return sum(map(len, self.keys.values()))
+        return sum(self.counts.values())
 
     @property
     def is_active(self) -> bool:
         """Whether any of its tasks waits or runs."""
-        return bool(self.keys[State.WAITING] or self.keys[State.RUNNING])
+        return bool(self.counts[State.WAITING] or self.counts[State.RUNNING])
 
-    def latest(self, call: Call, state: State, most: int) -> list[Record]:
-        """Return the last few tasks of a state, unless they have been purged."""
-        return list(
-            filter(None, map(call.core.queue.records.get, self.keys[state][-most:]))
-        )
+    @property
+    def first_waiting(self) -> Record | None:
+        """Its oldest task that waits."""
+        return next((x for x in self.samples if x.state is State.WAITING), None)
+
+    def latest_failures(self, core: Core, most: int) -> list[Record]:
+        """Return the last few tasks that count as failed, by their ends."""
+        job = core.scheduler.jobs.counts.get(self.label)
+        keys = list(job.failed)[-most:] if job else []
+        return list(filter(None, map(core.queue.records.get, keys)))
+
+    def latest_successes(self, core: Core, most: int) -> list[Record]:
+        """Return the last few tasks that are done, in the order of their ends."""
+        records = core.queue.records
+        job = core.scheduler.jobs.counts.get(self.label)
+        keys = filter(records.__contains__, job.ended[-SEARCHED_MAX:] if job else ())
+        done = [key for key in keys if records.head(key)[2] is State.DONE]
+        return [records[key] for key in done[-most:]]
 
 
 def active_labels(call: Call) -> list[str]:
     """Return the labels of the jobs that have unfinished tasks, oldest first."""
-    labels = (record.label for record in call.core.scheduler.unfinished)
-    return list(dict.fromkeys(filter(None, labels)))
+    jobs = call.core.scheduler.jobs
+    return sorted((label for label, _, _ in jobs.open if label), key=jobs.first_of)
 
 
 def current_labels(call: Call) -> set[str]:
@@ -64,47 +105,44 @@ def current_labels(call: Call) -> set[str]:
 
 async def tally_jobs(call: Call, labels: Iterable[str]) -> list[Tally]:
     """Return the tallies of some jobs, oldest first."""
-    queue = call.core.queue
-    undelivered = {record.key for record in await get_queue.load_undelivered(call)}
-    members = {x: list(queue.labels[x]) for x in labels if x in queue.labels}
-    heads = list(queue.records.heads()) if members else []
-    ranks = {head[1]: rank for rank, head in enumerate(heads)}
-    ages = {key: order for order, key, _ in heads} if queue.tries else {}
-    replaced = get_queue.superseded(call.core, ages)
     found = []
-    for label, keys in members.items():
+    for label in list(labels):
+        if label in call.core.queue.labels:
+            found.append(Tally.of_job(call.core, label))
         await call.checkpoint()
-        age, first, _ = min(heads[ranks[key]] for key in keys)
-        newest = sorted({ranks[replaced.get(key, key)] for key in keys})
-        tally = Tally(label, first, age)
-        for _, key, state in map(heads.__getitem__, newest):
-            is_undelivered = key in undelivered
-            tally.undelivered += is_undelivered
-            tally.keys[State.FAILED if is_undelivered else state].append(key)
-        if not tally.is_active:
-            tally.end = max(queue.records.ended_at(heads[rank][1]) for rank in newest)
-        found.append(tally)
     return sorted(found, key=lambda tally: (tally.age, tally.first))
 
 
-async def count_safe(call: Call, tally: Tally) -> int:
-    """Count the tasks that have finished or would survive the loss of this machine."""
+def tally_unnamed(call: Call) -> list[Tally]:
+    """Count the unfinished tasks without a label, by owner and directory."""
+    jobs = call.core.scheduler.jobs.open.items()
+    return [Tally.of_unnamed(tasks) for (label, _, _), tasks in jobs if not label]
+
+
+def count_safe(core: Core, tally: Tally) -> int:
+    """Count the tasks that have finished or would survive the loss of this machine.
+
+    In a large job, a task that lacks several copies counts as several unsafe ones.
+    """
     from cluster.departure import without_dependents  # An idle node does without it.
 
-    keys = tally.keys[State.RUNNING] + tally.keys[State.WAITING]
-    count = tally.total
-    live = call.core.queue.records.live
-    for start in range(0, len(keys), SAFETY_BATCH):
-        batch = list(filter(None, map(live.get, keys[start : start + SAFETY_BATCH])))
-        count -= len(batch) - call.core.safe_count(without_dependents(call.core, batch))
-        await call.checkpoint()
-    return count
+    unfinished = tally.count(State.WAITING) + tally.count(State.RUNNING)
+    if tally.unfinished is None:
+        return tally.total - unfinished
+    samples = tally.unfinished.samples(EXACT_MAX)
+    independent = list(without_dependents(core, samples))
+    safe = float(core.safe_count(independent))
+    is_typical = len(samples) == len(independent) < tally.unfinished.count
+    if is_typical and all(core.is_safe(x, counts_large=False) for x in samples):
+        unsafe = core.acknowledger.unsent_count()
+        unsafe += core.acknowledger.uncopied_count(tally.label)
+        safe = max(safe, unfinished - unsafe)
+    return tally.total - unfinished + min(int(safe), unfinished)
 
 
 def time_left(call: Call, tally: Tally, now: float) -> float | None:
     """Estimate the seconds until a job ends, or return None if there is no basis."""
     if not tally.is_active:
         return 0.0
-    finished = tally.latest(call, State.DONE, SAMPLE_TASKS)
-    running = tally.latest(call, State.RUNNING, tally.total)
-    return estimate(call.core, finished, running, tally.count(State.WAITING), now)
+    finished = tally.latest_successes(call.core, SAMPLE_TASKS) if tally.running else []
+    return estimate(call.core, finished, tally.running, tally.count(State.WAITING), now)

@@ -12,8 +12,8 @@ import time
 from contextlib import suppress
 from typing import Iterable, Iterator
 
-from commands.inputs.choosing import ChosenInputs, InputPart, InputRequest
 from commands.inputs.directory_listing import with_index
+from commands.inputs.input_request import ChosenInputs, InputPart, InputRequest
 from commands.pool.pool_programs import usage_of_pool
 from commands.port.errors import UsageError
 from commands.port.remote_work import Json, WorkSite

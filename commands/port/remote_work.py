@@ -22,7 +22,7 @@ from commands.port.wording import amount, quoted
 from node.config.cookie import cookie_places
 from node.contents.protected import Protected
 from node.errors import InputError
-from node.futures import NEVER, LoopFuture, spawn
+from node.futures import NEVER, LoopFuture, from_callback, spawn
 from node.links.services import Service
 from node.running.environment import task_environ
 from records.compat import NamedTuple
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from node.view.directory_index import ParentTask
 
 Json = Any
+AHEAD_BYTES = 256 << 10
 _task_environ = lru_cache(maxsize=1)(task_environ)
 
 
@@ -150,7 +151,10 @@ async def run_on(
 
 
 class Replies:
-    """A remote generator on a node ('' is this one). It works ahead until closed."""
+    """A remote generator on a node ('' is this one). It works ahead until closed.
+
+    It pauses while AHEAD_BYTES of its replies are waiting to be read.
+    """
 
     def __init__(
         self, call: Call, node: str, function: RemoteGenerator, request: Json
@@ -160,6 +164,7 @@ class Replies:
         self._arrival: LoopFuture[None] = LoopFuture()
         self._end: Exception | None = None  # why nothing more will arrive
         self._is_closed = False
+        self._on_room: Callable[[None], object] | None = None  # lets it go on
         data = json.dumps(request).encode("ascii")
         self._work = spawn(self._run(node, function, data))
 
@@ -176,12 +181,20 @@ class Replies:
             self._arrival = LoopFuture()
             await self._arrival
         line, _, self._received = self._received.partition(b"\n")
+        self._go_on()
         return _decode(bytes(line))
 
     def close(self) -> None:
         """Stop the generator, unless it has ended."""
         self._is_closed = True
+        self._go_on()
         self._work.cancel()
+
+    def _go_on(self) -> None:
+        is_ahead = len(self._received) >= AHEAD_BYTES and self.has_next
+        if self._on_room is not None and (self._is_closed or not is_ahead):
+            then, self._on_room = self._on_room, None
+            then(None)
 
     async def _run(self, node: str, function: RemoteGenerator, request: bytes) -> None:
         try:
@@ -198,10 +211,15 @@ class Replies:
         loop = self._call.role.loop
 
         def work() -> None:
+            size = 0  # since it has last asked for room
             for line in filter(None, perform_long(function, self._call.role, request)):
+                loop.call_soon(partial(self._take, line))
+                size += len(line)
+                if size >= AHEAD_BYTES:
+                    size = 0
+                    loop.wait(self._await_room)
                 if self._is_closed:
                     break
-                loop.call_soon(partial(self._take, line))
 
         await self._call.in_thread(work)
 
@@ -210,11 +228,21 @@ class Replies:
         stream = streams.open(node, Service.LONG_INPUTS, NEVER, job=function.__name__)
         with closing(stream):
             stream.end(request)
-            await stream.receive(self._take)
+            data = await stream.read()
+            while data:
+                self._take(data)
+                await from_callback(self._await_room)
+                data = await stream.read()
+            if stream.error:
+                raise OSError(stream.error)
 
     def _take(self, data: bytes) -> None:
         self._received += data
         self._arrival.settle()
+
+    def _await_room(self, then: Callable[[None], object]) -> None:
+        self._on_room = then
+        self._go_on()
 
 
 async def fetch(call: Call, node: str, files: Iterable[File]) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-from collections import deque
 from functools import partial
 from hashlib import sha256
 from typing import Sequence
@@ -15,9 +14,10 @@ from commands.bash import compilers, known_programs, syntax
 from commands.bash.placeholders import Fields, PlaceholderError, RowKind, Template
 from commands.following import lookup
 from commands.inputs import report
-from commands.inputs.choosing import ChosenInputs, InputRequest, choose_in_batches
+from commands.inputs.choosing import choose_in_batches
 from commands.inputs.chosen_files import InputReading
 from commands.inputs.copy_plan import Copying
+from commands.inputs.input_request import ChosenInputs, InputRequest
 from commands.inputs.recipe import FILES_MAX, Recipe
 from commands.port.call import Call
 from commands.port.columns import cut
@@ -30,7 +30,14 @@ from commands.submit import machine_check, stdin
 from commands.submit.values import Values, parse_aside
 from commands.submit.variables import describe_shell, warn_of_unsent
 from records.compat import NamedTuple
-from records.needs import PROFILE_NAMES, File, LargeData, Needs, Workspace
+from records.needs import (
+    COMMAND_BYTES_MAX,
+    PROFILE_NAMES,
+    File,
+    LargeData,
+    Needs,
+    Workspace,
+)
 from records.record import NewTask
 from records.submitter import NODE, Submitter
 from records.targets import OutsideTarget
@@ -50,6 +57,13 @@ class BuiltTasks(NamedTuple):
     shell: Shell | None
     rest: Builder | None = None  # makes the remaining tasks, and must be closed
     is_listed: bool = False  # whether the tasks know the whole directory
+    stdin_bytes: int = 0
+
+    @property
+    def is_portion(self) -> bool:
+        """Whether the files have been chosen only for the first rows of a long map."""
+        rest = self.rest.remaining if self.rest else 0
+        return len(self.chosen.indexes) < len(self.tasks) + rest
 
 
 def home_of(call: Call, options: Options) -> str:
@@ -98,7 +112,8 @@ def new_name(call: Call, prefix: str) -> str:
 class Builder:
     """Makes the tasks of a call, without a label, as their inputs are stored.
 
-    Each task is `model` with the command and the input files of one row.
+    Each task is `model` with the command and the input files of one row, and with the
+    submitter of its portion (choosing.py). `from_options` is a part of that submitter.
     """
 
     def __init__(
@@ -108,73 +123,104 @@ class Builder:
         reading: InputReading,
         model: NewTask,
         recipe: Recipe,
+        from_options: Submitter | None,
     ) -> None:
+        self.totals = report.Totals()  # of the portions so far, if there are several
+        self.is_listed = False  # whether the tasks know the whole directory
         self._call = call
         self._values = values
         self._reading = reading
-        self._model = model
+        self._given = self._model = model
         self._recipe = recipe
-        self._commands: deque[str] = deque()  # of the rows that have no task yet
+        self._from_options = from_options
+        self._surveyed: Survey | None = None  # without its files and its time
+        self._templates: list[Template] = []  # the second is for `Needs.typed`
+        self._hides_views = False
+        self._start = self._row = 0  # the portion's first row, and the next for a task
         self._needs: list[Needs] = []  # for each of ChosenInputs.parts that is stored
-        # By row: the command with its absolute paths as typed. A view can run that, but
-        # a plain workspace needs the paths into the caller's directory redirected.
-        self._typed: dict[int, str] = {}
-        self.is_listed = False  # whether the tasks know the whole directory
 
     @property
     def remaining(self) -> int:
         """How many tasks have not been made yet."""
-        return len(self._commands)
+        return len(self._values.rows) - self._row
 
-    async def survey(self, from_options: Submitter) -> None:
-        """Wait for the survey of the caller's software, and print its warnings.
+    @property
+    def reply(self) -> ChosenInputs:
+        """The files of the latest portion."""
+        return self._reading.reply
 
-        The survey completes `from_options`, which becomes the tasks' submitter.
-        """
+    async def first_tasks(self, home: str) -> list[NewTask]:
+        """Check the commands of all rows, and return the tasks of the first batch."""
+        await self._begin_portion()
+        roots = () if self._recipe.no_send else self.reply.roots
+        template = await _template(self._call, self._values, roots)
+        self._templates = [template]
+        submitter = self._model.needs.submitter
+        if submitter is not None and await self._waits_for_path(template, home):
+            self._hides_views = True
+        elif submitter is not None and submitter.serves_views and roots:
+            self._templates.append(await _template(self._call, self._values, ()))
+        rows = self._values.rows
+        is_whole = len(self.reply.indexes) == len(rows)
+        is_whole &= len(self.reply.inputs) == len(self.reply.parts)
+        if not (is_whole or template.is_sure_to_fit(rows, COMMAND_BYTES_MAX)):
+            for row in range(len(rows)):
+                self._commands(row)
+                await self._call.checkpoint()
+        if roots and rows and not self._model.needs.results:
+            await self._warn_if_redirected()
+        return await self._ready_tasks()
+
+    async def _begin_portion(self) -> None:
+        if self._from_options is not None:
+            await self._survey(self._from_options)
+        await self._reading.begin()
+        self._start = self._row
+        self._needs = []
+
+    async def _survey(self, from_options: Submitter) -> None:
+        """Wait for the survey of the caller's software, and print its warnings."""
         survey = await self._reading.survey()
-        needs = self._model.needs
-        self.is_listed = survey.is_listed
-        submitter = await machine_check.settle(self._call, needs, from_options, survey)
-        submitter = with_ties_of_build(
-            self._call, self._values.command, needs, submitter, survey
+        needs = self._given.needs
+        listed_us = survey.submitter.listed_us
+        lasting = survey._replace(
+            files=(), submitter=survey.submitter._replace(listed_us=0)
         )
-        self._model = self._model._replace(needs=with_profile(needs, submitter, survey))
+        submitter = self._model.needs.submitter
+        if submitter is None or lasting != self._surveyed:
+            self._surveyed = lasting
+            submitter = await self._settle(from_options, survey)
+        self.is_listed = survey.is_listed
+        needs = with_profile(needs, submitter._replace(listed_us=listed_us), survey)
+        self._model = self._given._replace(needs=needs)
+
+    async def _settle(self, from_options: Submitter, survey: Survey) -> Submitter:
+        call = self._call
+        needs = self._given.needs
+        submitter = await machine_check.settle(call, needs, from_options, survey)
         for warning in survey.warnings:
-            self._call.err(warning)
+            call.err(warning)
         if survey.locked:
-            self._call.err(
+            call.err(
                 f"{quoted(survey.locked)} is locked here, but a task may lock a copy, "
                 "and would then not wait. To order tasks, use --after"
             )
         for name in survey.too_large:
-            advice = f"Add: --env {name}"
-            self._call.err(f"${name} is too large to be sent by itself. {advice}")
+            call.err(f"${name} is too large to be sent by itself. Add: --env {name}")
+        return with_ties_of_build(call, self._values.command, needs, submitter, survey)
 
-    async def first_tasks(self, home: str) -> list[NewTask]:
-        """Check the commands of all rows, and return the tasks of the first batch."""
-        await self._reading.begin()
-        roots = () if self._recipe.no_send else self._reading.reply.roots
-        template = await _template(self._call, self._values, roots)
-        needs = self._model.needs
-        as_typed = None
-        if needs.submitter is not None and await self._waits_for_path(template, home):
-            # A view would hide what the line waits for.
-            submitter = needs.submitter._replace(serves_views=False, needs_view=False)
-            self._model = self._model._replace(
-                needs=needs._replace(submitter=submitter)
-            )
-        elif needs.submitter is not None and needs.submitter.serves_views:
-            as_typed = await _template(self._call, self._values, ())
-        for number, row in enumerate(self._values.rows, 1):
-            self._commands.append(_fill(template, number, row))
-            if as_typed and any(
-                root in text for root in roots for text in (self._values.command, *row)
-            ):
-                self._typed[number - 1] = _fill(as_typed, number, row)
-            await self._call.checkpoint()
-        if roots and not self._model.needs.results:
-            await self._warn_if_redirected()
-        return await self._ready_tasks()
+    def _commands(self, row: int) -> tuple[str, str]:
+        """Return a row's command, and the same with its absolute paths as typed, or ''.
+
+        A view can run the latter, but a plain workspace needs the paths into the
+        caller's directory redirected.
+        """
+        values = self._values.rows[row]
+        command = typed = _fill(self._templates[0], row + 1, values)
+        texts = (self._values.command, *values) if self._templates[1:] else ()
+        if any([root in text for text in texts for root in self.reply.roots]):
+            typed = _fill(self._templates[1], row + 1, values)
+        return command, "" if typed == command else typed
 
     async def _waits_for_path(self, template: Template, home: str) -> bool:
         """Return whether the line waits for a path in its directory, or in `home`."""
@@ -189,9 +235,7 @@ class Builder:
         instead, even if the nodes share that disk.
         """
         as_typed = await _template(self._call, self._values, ())
-        if not self._commands:
-            return
-        if self._commands[0] != _fill(as_typed, 1, self._values.rows[0]):
+        if self._commands(0)[0] != _fill(as_typed, 1, self._values.rows[0]):
             self._call.err(
                 "with --no-results, anything written to a path inside this directory "
                 "is dropped. To write to a disk that the nodes share, add: --no-send"
@@ -199,39 +243,56 @@ class Builder:
 
     async def more_tasks(self) -> list[NewTask]:
         """Wait for further inputs, and return the next tasks."""
-        await self._reading.advance()
+        if self._row < self._start + len(self.reply.indexes):
+            await self._reading.advance()
+        else:
+            await self._begin_portion()
         return await self._ready_tasks()
 
     async def _ready_tasks(self) -> list[NewTask]:
-        reply = self._reading.reply
-        rows = self._values.rows
-        model = self._model
+        reply = self.reply
+        model = self._model.needs
+        if self._hides_views and model.submitter is not None:
+            # A view would hide what the line waits for.
+            submitter = model.submitter._replace(serves_views=False, needs_view=False)
+            model = model._replace(submitter=submitter)
+        if self._row == self._start and len(reply.indexes) < len(self._values.rows):
+            ways = machine_check.ways_of(self._call.core, model)
+            self.totals.add(report.as_seen(reply, ways))
         for index in range(len(self._needs), len(reply.inputs)):
-            self._needs.append(with_inputs(model.needs, self._recipe, reply, index))
+            self._needs.append(with_inputs(model, self._recipe, reply, index))
             await self._call.checkpoint()
         tasks = []
-        for row in range(len(rows) - self.remaining, len(rows)):
-            if reply.indexes[row] >= len(self._needs):
+        for place in range(self._row - self._start, len(reply.indexes)):
+            if reply.indexes[place] >= len(self._needs):
                 break
-            command = self._commands.popleft()
-            needs = self._needs[reply.indexes[row]]
-            if self._typed.get(row, command) != command:
-                needs = needs._replace(typed=self._typed.pop(row))
-            if self._values.pieces:
-                needs = _with_piece(needs, self._values.pieces[row])
-            if reply.targets:
-                needs = _with_targets(needs, reply.targets[row])
-            value = self._values.shown(row)
-            tasks.append(NewTask(command, needs, home=model.home, value=value))
-            if row == 0 and self._values.fields is not None:
-                template = cut(self._values.command, TEMPLATE_CHARS_MAX)
-                tasks[0] = tasks[0]._replace(template=template)
+            tasks.append(self._task(self._needs[reply.indexes[place]], place))
+            self._row += 1
             await self._call.checkpoint()
         return tasks
 
+    def _task(self, needs: Needs, place: int) -> NewTask:
+        """Make the task of a row, given its place in the portion."""
+        row = self._start + place
+        command, typed = self._commands(row)
+        if typed:
+            needs = needs._replace(typed=typed)
+        if self._values.pieces:
+            needs = _with_piece(needs, self._values.pieces[row])
+        if self.reply.targets:
+            needs = _with_targets(needs, self.reply.targets[place])
+        value = self._values.shown(row)
+        task = NewTask(command, needs, home=self._model.home, value=value)
+        if row == 0 and self._values.fields is not None:
+            task = task._replace(template=cut(self._values.command, TEMPLATE_CHARS_MAX))
+        return task
+
     def close(self) -> None:
-        """Stop reading inputs."""
+        """Stop reading inputs, and free what only the making of tasks has needed."""
         self._reading.close()
+        self._values = self._values._replace(rows=())
+        self._needs = []
+        self._row = 0
 
 
 async def build(
@@ -275,12 +336,12 @@ async def build(
     )
     reading = InputReading(call, call.ghost, request, choose)
     recipe = Recipe(request.no_send, request.sends, (), values.is_grouped)
-    builder = Builder(call, values, reading, NewTask("", needs, home=home), recipe)
+    model = NewTask("", needs, home=home)
+    own = None if shell is None else _submitter_from_options(call, options, needs)
+    builder = Builder(call, values, reading, model, recipe, own)
     try:
         sent = set(variables)
-        if shell is not None:
-            await builder.survey(_submitter_from_options(call, options, needs))
-            sent.update(shell.variables if shell.sends_variables else ())
+        sent.update(shell.variables if shell and shell.sends_variables else ())
         tasks = await builder.first_tasks(_home_in(shell))
         await warn_of_unsent(call, values.command, sent, reading.reply.variables_read)
     except BaseException:
@@ -288,12 +349,11 @@ async def build(
         raise
     ways = machine_check.ways_of(call.core, tasks[0].needs) if tasks else {}
     reply = report.as_seen(reading.reply, ways, keeps_withheld=request.is_dry_run)
-    verb = "would send" if request.is_dry_run else "sends"
-    summary = report.summary(reply, given.file.size if given.file else 0, verb)
+    size = given.file.size if given.file else 0
+    text = report.summary(reply, size, "would send" if request.is_dry_run else "sends")
     rest = builder if builder.remaining else None
-    return BuiltTasks(
-        tasks, reading.reply, reply, summary, shell, rest, builder.is_listed
-    )
+    is_listed = builder.is_listed
+    return BuiltTasks(tasks, reading.reply, reply, text, shell, rest, is_listed, size)
 
 
 async def _shell(

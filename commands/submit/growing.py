@@ -1,25 +1,30 @@
-"""Adding a map's tasks while its inputs are still being read.
+"""Adding a map's tasks while its inputs are still being chosen or read.
 
-Copying and hashing up to 1 GiB takes many seconds on an old machine, and the cluster
-should work meanwhile. No result is delivered until the last input has been read, so the
-tasks see the same files as if they had all been added at once.
+That takes minutes for a library on an old machine, and the cluster should work
+meanwhile. No result is delivered until the last input has been read, so the tasks see
+the same files as if they had all been added at once.
 """
 
 from __future__ import annotations
 
 from cluster.scheduling.halting import is_halted
 from commands.adding.enqueue import add_to_queue
+from commands.following import lookup
+from commands.following.printing import BOTH
+from commands.following.task_list import TaskList
+from commands.following.unread_outputs import UnreadOutputs
+from commands.inputs import report
 from commands.port.call import Call
 from commands.port.errors import CommandError, Refused
 from commands.port.wording import counted
 from commands.submit.building import Builder
 from commands.submit.notifying import Notification
-from records.record import UNFINISHED, Label, NewTask, Record, State
+from records.record import Label, NewTask, State
 
 
 async def add_while_reading(
     call: Call, first: list[NewTask], rest: Builder, notification: Notification
-) -> list[Record]:
+) -> TaskList:
     """Add the first tasks, which have their label, and the rest as they are made."""
     name = Label(first[0].label).name
     total = len(first) + rest.remaining
@@ -29,20 +34,25 @@ async def add_while_reading(
     hold = call.core.deliveries.hold(first[0].home, name)
     try:
         call.on_interrupt(f"only the first tasks of {name} were added. {remedy}")
-        added = await add_to_queue(call, first, wait_for_files=False, is_followed=True)
-        while rest.remaining:
-            call.progress(f"reading the input files: {len(added)} of {counted(total)}")
-            try:
-                tasks = await rest.more_tasks()
-                if _was_stopped(call, added):
-                    break
-                tasks = [notification.mark(task, added[0].label) for task in tasks]
-                added += await add_to_queue(
-                    call, tasks, wait_for_files=False, is_quiet=True
-                )
-            except CommandError as error:
-                part = f"Only the first {len(added)} of {counted(total)} were added"
-                raise Refused(f"{error.problem}. {part}. {remedy}") from None
+        records = await add_to_queue(
+            call, first, wait_for_files=False, is_followed=True
+        )
+        added = lookup.listing(call, records)
+        label = added[0].label
+        with UnreadOutputs(call, BOTH) as unread:
+            while rest.remaining:
+                await unread.expect(lookup.listing(call, records))
+                call.progress(_progress(call, label, len(added), total))
+                try:
+                    tasks = await rest.more_tasks()
+                    if _was_stopped(call, added):
+                        break
+                    tasks = [notification.mark(task, label) for task in tasks]
+                    records = await add_to_queue(call, tasks, is_continuation=True)
+                except CommandError as error:
+                    part = f"Only the first {len(added)} of {counted(total)} were added"
+                    raise Refused(f"{error.problem}. {part}. {remedy}") from None
+                added.add_from(lookup.listing(call, records))
         if len(added) < total:
             raise Refused(f"{name} was deleted while its tasks were being added")
         return added
@@ -51,10 +61,21 @@ async def add_while_reading(
         call.control.changed.set()
 
 
-def _was_stopped(call: Call, added: list[Record]) -> bool:
+def _progress(call: Call, label: str, added: int, total: int) -> str:
+    job = call.core.scheduler.jobs.counts.get(label)
+    done = f", {job.count(State.DONE)} done" if job and job.count(State.DONE) else ""
+    return f"adding the tasks: {added} of {total}{done}  keep this shell open"
+
+
+def _was_stopped(call: Call, added: TaskList) -> bool:
     """Return whether the user has deleted the job, as opposed to some of its tasks."""
-    newest = call.core.queue.records.get(added[-1].key)
+    newest = call.core.queue.records.get(added.keys[-1])
     if newest is None or newest.state is not State.DELETED or is_halted(newest):
         return False
-    live = call.core.queue.records.live
-    return not any(r.key in live and live[r.key].state in UNFINISHED for r in added)
+    return not any(lookup.is_open(call.core, key) for key in reversed(added.keys))
+
+
+def announce_totals(call: Call, totals: report.Totals, stdin_bytes: int) -> None:
+    """Say what all portions of a map send, which is known only after the last."""
+    call.err(totals.summary(stdin_bytes))
+    call.err(report.copy_note(totals.copies._replace(in_place_bytes=0)))

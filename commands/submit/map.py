@@ -186,11 +186,12 @@ async def _run_job(
 ) -> int:
     """Add the tasks that are needed, and wait for the whole job."""
     count = len(built.tasks)
+    is_portion = built.is_portion
     name = Label(label).name
     new = await resuming.new_tasks(call, built.tasks, continuation, label)
     built.tasks.clear()
     waits = "--no-wait" not in options
-    added: list[Record] = []
+    added = lookup.listing(call)
     earlier = continuation.earlier
     reused = continuation.reused
     replaced = continuation.replaced
@@ -205,12 +206,17 @@ async def _run_job(
         if built.rest is not None:
             added = await growing.add_while_reading(call, new, built.rest, notification)
             count = len(added)
+            if is_portion:
+                growing.announce_totals(call, built.rest.totals, built.stdin_bytes)
         if waits and count:
-            in_place = built.reply.copies.in_place_bytes or "--pipepart" in options
+            copies = built.rest.totals.copies if built.rest and is_portion else None
+            in_place = (
+                copies or built.reply.copies
+            ).in_place_bytes or "--pipepart" in options
             _say_on_interrupt(call, name, bool(in_place))
         if built.rest is None and (new or not count):
-            added = await add_to_queue(
-                call, new, wait_for_files=not waits, is_followed=waits
+            added = lookup.listing(
+                call, await add_to_queue(call, new, not waits, is_followed=waits)
             )
     if not waits:
         if count:
@@ -218,10 +224,12 @@ async def _run_job(
         return 1 if _spoiled(continuation) else 0
     # Earlier successes are silent when resuming. Attaching prints the whole output.
     records = _in_order(call, count, continuation, added, _resumes(options))
-    keys = [record.key for record in added]
+    keys = list(added.keys)
     keys += [earlier.keys[index] for index in (*reused.values(), *replaced.values())]
     job = added[0].label if added else Label(label)
     del added
+    if built.rest is not None:
+        built.rest.close()
     code = await _finish_map(call, records, [job, *jobs], count, keys, built)
     await final_versions.await_noted(call, job)
     await notification.report()
@@ -306,19 +314,19 @@ def _in_order(
     call: Call,
     count: int,
     continuation: Continuation,
-    added: list[Record],
+    added: TaskList,
     skips_done: bool,
 ) -> TaskList:
     """Return the records to wait for, in the order of their rows."""
     earlier = continuation.earlier
     reused = continuation.reused
     if not reused:
-        return lookup.listing(call, added)
-    new = iter(added)
+        return added
+    new = iter(range(len(added)))
     records = lookup.listing(call)
     for row in range(count):
         if row not in reused:
-            records.append(next(new))
+            records.add_from(added, [next(new)])
             continue
         _, key, state = earlier.head(reused[row])
         is_delivered = state is State.DONE and key not in call.core.deliveries.away

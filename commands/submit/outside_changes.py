@@ -16,8 +16,8 @@ from bisect import bisect
 from itertools import accumulate
 from typing import Collection, Iterator, Mapping, Sequence
 
-from commands.inputs.choosing import ChosenInputs
 from commands.inputs.final_versions import listed_us
+from commands.inputs.input_request import ChosenInputs
 from commands.inputs.outside_versions import ChangeKind, OutsideChange, changed_outside
 from commands.port import remote_work
 from commands.port.call import Call

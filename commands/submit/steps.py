@@ -9,6 +9,8 @@ from commands.adding.options import Options
 from commands.following import reasons
 from commands.following.task_list import TaskList
 from commands.inputs import hints, report
+from commands.inputs.input_request import InputPart
+from commands.inputs.recipe import input_names
 from commands.port.call import Call
 from commands.port.wording import listed
 from commands.software.native_flags import PROCESSOR
@@ -62,8 +64,7 @@ def _is_routine(call: Call, built: BuiltTasks) -> bool:
 
 async def announce(call: Call, built: BuiltTasks) -> None:
     """Say what is sent, and what would not come back from another machine."""
-    _say(call, built.summary)
-    _say(call, report.copy_note(built.reply.copies))
+    _announce_inputs(call, built)
     needs = built.tasks[0].needs if built.tasks else NO_NEEDS
     submitter = needs.submitter
     if submitter is None:
@@ -95,6 +96,14 @@ async def announce(call: Call, built: BuiltTasks) -> None:
             others = []
         if home and list(ways) != [home]:
             call.err(report.outside_warning(built.reply, home, others))
+
+
+def _announce_inputs(call: Call, built: BuiltTasks) -> None:
+    if not built.is_portion:
+        _say(call, built.summary)
+        _say(call, report.copy_note(built.reply.copies))
+    elif built.reply.copies.in_place_bytes:  # growing.py gives the figures.
+        call.err("the inputs are read in place; leave them alone until the job ends")
 
 
 def _say(call: Call, message: str) -> None:
@@ -142,6 +151,9 @@ async def give_hint(
         errors = [reasons.detail(each).get("cause", "") for each in failed[:CAUSES_MAX]]
         unsent = () if is_guarded else errors
         reply = report.without_sendable(built.reply) if is_guarded else built.reply
+        # `reply` may be that of a first portion.
+        names = [name for each in failed for name in input_names(each.needs)]
+        reply = reply._replace(parts=[*reply.parts, InputPart(names, (), (), ())])
         hint = await hints.failure_hint(call, call.cwd, reply, unsent)
         hint = hint or await hints.shell_hint(call, "\n".join(errors))
         hint = hint or await hints.parent_hint(call, failed[0])

@@ -157,7 +157,7 @@ async def load_undelivered(call: Call) -> list[Record]:
 def last_failed(core: Core, most: int) -> list[Record]:
     """Return the latest failures that have not been retried, oldest first."""
     records = core.queue.records
-    recent = [records[key] for key in list(records.packed)[-RECENTLY_FINISHED:]]
+    recent = [records[key] for key in records.latest(RECENTLY_FINISHED)]
     failures = [
         record
         for record in recent
@@ -179,16 +179,17 @@ def totals(core: Core) -> str:
 
 def rows(core: Core, keys: Iterable[str]) -> Iterator[Row]:
     """Yield the rows of those tasks that still exist."""
-    shared: dict[tuple[int, str], str] = {}  # reasons, by a task's Needs and job
+    alike: object = None  # the Needs and the job of the previous waiting task
+    reason = ""
     for record in filter(None, map(core.queue.records.get, keys)):
         needs = record.needs
         if record.state is not State.WAITING or record.runs or needs.queue_conditions:
             yield _row(core, record, reasons.reason(core, record))
             continue
-        alike = id(needs), record.label
-        if alike not in shared:
-            shared[alike] = reasons.reason(core, record)
-        yield _row(core, record, shared[alike])
+        if alike != (needs, record.label):
+            alike = needs, record.label
+            reason = reasons.reason(core, record)
+        yield _row(core, record, reason)
 
 
 def _row(core: Core, record: Record, reason: str) -> Row:

@@ -9,8 +9,8 @@ from __future__ import annotations
 import json
 import time
 
+from commands.overview.tally import Tally, count_safe, tally_jobs, time_left
 from commands.overview.tally import active_labels as active_labels
-from commands.overview.tally import count_safe, tally_jobs, time_left
 from commands.overview.tally import current_labels as current_labels
 from commands.port.call import Call
 from commands.port.columns import table_lines
@@ -88,20 +88,24 @@ async def summarize(call: Call, labels: set[str]) -> list[Job]:
     """Summarize some jobs, oldest first."""
     found = []
     for tally in await tally_jobs(call, labels):
-        first = call.core.queue.records.get(tally.first)
-        job = Job(
-            name=Label(tally.label).name,
-            waiting=tally.count(State.WAITING),
-            running=tally.count(State.RUNNING),
-            done=tally.count(State.DONE),
-            failed=tally.count(State.FAILED),
-            time_left=time_left(call, tally, time.time()),
-            deleted=tally.count(State.DELETED),
-            undelivered=tally.undelivered,
-            safe=await count_safe(call, tally),
-            tasks=tally.total,
-            owner=first.owner if first else "?",  # It was purged a moment ago.
-        )
-        found.append(job)
+        found.append(summary_of(call, tally))
         await call.checkpoint()
     return found
+
+
+def summary_of(call: Call, tally: Tally) -> Job:
+    """Summarize one job."""
+    first = call.core.queue.records.get(tally.first)
+    return Job(
+        name=Label(tally.label).name,
+        waiting=tally.count(State.WAITING),
+        running=tally.count(State.RUNNING),
+        done=tally.count(State.DONE),
+        failed=tally.count(State.FAILED),
+        time_left=time_left(call, tally, time.time()),
+        deleted=tally.count(State.DELETED),
+        undelivered=tally.undelivered,
+        safe=count_safe(call.core, tally),
+        tasks=tally.total,
+        owner=first.owner if first else "?",  # It was purged a moment ago.
+    )

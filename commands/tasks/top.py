@@ -106,10 +106,11 @@ def _piped_tasks(call: Call, memory: Mapping[str, int]) -> list[str]:
     core = call.core
     failed = [record.key for record in get_queue.last_failed(core, FAILURES_SHOWN)]
     groups = [(list(get_queue.rows(core, failed)), len(failed))]
-    for state in (State.RUNNING, State.WAITING):
-        keys = (x.key for x in core.scheduler.unfinished if x.state is state)
+    running = core.scheduler.jobs.running()
+    waiting = (x for x in core.scheduler.unfinished if x.state is State.WAITING)
+    for state, tasks in (State.RUNNING, running), (State.WAITING, waiting):
         count = core.queue.counts[state]
-        first = islice(keys, min(PIPED_ENTRIES, count))
+        first = (x.key for x in islice(tasks, min(PIPED_ENTRIES, count)))
         groups.append((list(get_queue.rows(core, first)), count))
     shown = [row for rows, _ in groups for row in rows]
     for row in shown:

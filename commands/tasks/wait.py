@@ -20,6 +20,7 @@ from commands.following.printing import OnStderr, OutputPrinter, Streams
 from commands.following.program_notes import ProgramNotes
 from commands.following.progress import Progress
 from commands.following.summary import Summary
+from commands.following.task_counts import TaskCounts
 from commands.following.task_list import TaskList
 from commands.following.unread_outputs import UnreadOutputs
 from commands.port.bookmark import WaitPosition
@@ -239,7 +240,10 @@ async def attend(
         if notes.summary.is_map:
             notes.file = await output_files.begin(call, remaining)
         try:
-            failures = await _follow(call, remaining, streams, until, printer_of, notes)
+            with TaskCounts(call.core, remaining) as counts:
+                failures = await _follow(
+                    call, counts, streams, until, printer_of, notes
+                )
         except Refused:
             notes.gaps.report(call)
             raise
@@ -256,18 +260,17 @@ async def attend(
 
 async def _follow(
     call: Call,
-    remaining: TaskList,
+    counts: TaskCounts,
     streams: Streams,
     until: float,
     printer_of: Callable[[Record], OutputPrinter],
     notes: Notes,
 ) -> TaskList:
     """The loop of `attend`: print the tasks in order; return the unsuccessful ones."""
-    core = call.core
+    core, remaining = call.core, counts.tasks
     start = call.bookmark.take_start()
-    failures = lookup.listing(call).add_keys(start.failures)
-    notes.earlier_flaws = start.flaws
-    progress = Progress(call, remaining, is_logged=not streams)
+    failures = _earlier_failures(call, start, counts, notes)
+    progress = Progress(call, counts, is_logged=not streams)
     remaining.reverse()  # The next task to print is last, where it is cheap to drop.
     printer = printing.continued(call, remaining, streams, start)
     call.bookmark.place = lambda: _position(remaining, failures, notes, printer)
@@ -296,13 +299,16 @@ async def _follow(
             is_batching = bool(streams) and len(remaining) >= BATCH_FROM_TASKS
             if reasons.is_unsuccessful(record) and not is_given_up:
                 failures.append(record)
+            else:
+                counts.drop(record.key)
             await call.checkpoint()
         elif has_printed or not is_unchanged:
             await call.wait_for_room()
         elif core.now >= until or leaves_gap:
             break
         elif core.now >= progress.due_at:
-            await _show_progress(call, progress, failures, remaining)
+            await progress.update()
+            counts.pack_if_due()
         elif is_batching:
             is_batching = False
             await call.sleep(BATCH_S)
@@ -314,11 +320,14 @@ async def _follow(
     return failures
 
 
-async def _show_progress(
-    call: Call, progress: Progress, failures: TaskList, remaining: TaskList
-) -> None:
-    await progress.update(lookup.listing(call).add_from(failures).add_from(remaining))
-    remaining.pack_finished()  # Thousands may be awaiting delivery or printing.
+def _earlier_failures(
+    call: Call, start: WaitPosition, counts: TaskCounts, notes: Notes
+) -> TaskList:
+    """Take over what a wait had found before an update, and return its failures."""
+    failures = lookup.listing(call).add_keys(start.failures)
+    notes.earlier_flaws = start.flaws
+    counts.add_failed(failures)
+    return failures
 
 
 async def _follow_remade(

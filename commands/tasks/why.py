@@ -30,7 +30,7 @@ async def why(call: Call) -> None:
     """
     options, words = call.parse(1, 1, "all")
     tasks, job = await lookup.match(call, words[0])
-    stay = await reason_to_stay(call, job, tasks) if job else ""
+    stay = await reason_to_stay(call, job) if job else ""
     is_over = job and not any(state in UNFINISHED for state in tasks.states())
     room = max(call.caller.lines - RESERVED_LINES, 1)
     if "all" in options or not call.width:

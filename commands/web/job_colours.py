@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Iterable, Mapping
 from weakref import WeakKeyDictionary
 
 from commands.port.call import Call
-from records.record import State
+from records.record import Label
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -74,9 +74,9 @@ async def update(call: Call) -> None:
             last = queue.records[queue.labels[queue.jobs[job][-1]][-1]]
             ends[job], ages[job] = last.ended_at(), last.order
         await call.checkpoint()
-    tasks = [record for record in call.core.scheduler.unfinished if record.label]
-    unfinished = {record.label.name for record in tasks}
-    running = {record.label.name for record in tasks if record.state is State.RUNNING}
+    jobs = call.core.scheduler.jobs
+    unfinished = {Label(label).name for label, _, _ in jobs.open if label}
+    running = {record.label.name for record in jobs.running() if record.label}
     ends.update(dict.fromkeys(unfinished, time.time()))
     oldest_first = sorted(queue.jobs, key=lambda job: ages.get(job, 0))
     ends = {job: ends.get(job, 0.0) for job in oldest_first}

@@ -19,8 +19,7 @@ class _KeptReport(NamedTuple):
     """A report, and what it was made from."""
 
     lines: list[str]
-    version: int  # of the queue
-    fingerprint: int  # of the job's records
+    changes: int  # of the job's records
     rests_until: float
 
 
@@ -29,21 +28,16 @@ _kept: dict[tuple[str, int], _KeptReport] = {}  # by a job's label and number of
 
 async def report_of(call: Call, label: str) -> list[str]:
     """Return the lines that leoronic_why has for a finished job."""
-    queue = call.core.queue
-    keys = queue.labels.get(label, ())
-    job = label, len(keys)
+    job = label, len(call.core.queue.labels[label])
+    changes = call.core.scheduler.jobs.counts[label].changes
     kept = _kept.get(job)
     began = call.core.now
-    version = queue.version
-    if kept and (kept.version == version or began < kept.rests_until):
+    if kept and (kept.changes == changes or began < kept.rests_until):
         return kept.lines
-    fingerprint = hash(tuple(map(queue.records.packed.get, keys)))
-    if kept is None or kept.fingerprint != fingerprint:
-        lines = await report_on(call, await JobOutcome.read(call, label))
-        lines = [advice.in_message(line, advice.COMMAND) for line in lines]
-        rest_s = REST_FACTOR * (call.core.now - began)
-        kept = _KeptReport(lines, version, fingerprint, began + rest_s)
-    _kept[job] = kept._replace(version=version)
+    lines = await report_on(call, await JobOutcome.read(call, label))
+    lines = [advice.in_message(line, advice.COMMAND) for line in lines]
+    rest_s = REST_FACTOR * (call.core.now - began)
+    _kept[job] = _KeptReport(lines, changes, began + rest_s)
     if len(_kept) > KEPT_MAX:
         del _kept[next(iter(_kept))]
-    return kept.lines
+    return lines

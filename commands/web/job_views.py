@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from itertools import islice
+
 from commands.following import fetches, lookup, reasons
+from commands.overview.tally import Tally, tally_jobs
 from commands.port.call import Call
 from commands.port.errors import Refused
 from commands.port.wording import quoted
 from commands.tasks import jobs
 from commands.web.job_colours import colour_of
 from commands.web.job_reports import report_of
-from commands.web.outcomes import Outcomes
 from commands.web.task_views import (
     SQUARES_MAX,
     attempts,
@@ -19,7 +21,7 @@ from commands.web.task_views import (
     squares,
 )
 from node.contents.manifest import BadManifest, Kind, Source, read_manifest
-from records.record import Label, Record, State
+from records.record import Record, State
 
 FAILURES_SHOWN = 50
 FAILURES_EXAMINED = 200  # of one job, for the names of their machines
@@ -31,81 +33,50 @@ IMAGE_SUFFIXES = (".png", ".jpg", ".jpeg", ".gif", ".webp", ".bmp")
 async def recent_jobs(call: Call, most: str = "30") -> object:
     """List the newest jobs as leoronic_jobs does: running, waiting, finished."""
     labels = _newest(call, jobs.current_labels(call), number("most", most))
-    found = list((await summaries(call, labels)).items())[::-1]
-    found.sort(key=lambda pair: (not pair[1].running, not pair[1].waiting))
-    outcomes = await Outcomes.read(call)
-    return [await describe(call, label, job, outcomes, 1) for label, job in found]
+    found = (await tally_jobs(call, labels))[::-1]
+    found.sort(key=lambda x: (not x.count(State.RUNNING), not x.count(State.WAITING)))
+    return [await describe(call, tally, 1) for tally in found]
 
 
 async def job(call: Call, name: str) -> object:
     """Describe the newest job of a name."""
     label = _label_of(call, name)
-    summary = (await summaries(call, {label})).get(label)
-    if summary is None:
-        raise Refused(f"the job {quoted(name)} has been cleaned")
-    keys = call.core.queue.labels.get(label, [])[:SQUARES_MAX]
-    tries = await lookup.load(call, lookup.newest_tries(call, keys).keys)
-    outcomes = await Outcomes.read(call)
-    report = [] if summary.waiting or summary.running else await report_of(call, label)
-    return await describe(
-        call,
-        label,
-        summary,
-        outcomes,
-        FAILURES_SHOWN,
-        squares=squares(tries),
-        report=report,
-    )
-
-
-async def summaries(call: Call, labels: set[str]) -> dict[str, jobs.Job]:
-    """Summarize jobs by label. A summary has only a name, so namesakes take turns."""
-    found = {}
-    while labels:
-        by_name = {Label(label).name: label for label in sorted(labels)}
-        for summary in await jobs.summarize(call, set(by_name.values())):
-            found[by_name[summary.name]] = summary
-        labels = labels.difference(by_name.values())
-    return found
+    tally = Tally.of_job(call.core, label)
+    tries = lookup.newest_tries(call, call.core.queue.labels[label][:SQUARES_MAX])
+    report = [] if tally.is_active else await report_of(call, label)
+    shown = await squares(call, tries.keys)
+    return await describe(call, tally, FAILURES_SHOWN, squares=shown, report=report)
 
 
 async def describe(
-    call: Call,
-    label: str,
-    summary: jobs.Job,
-    outcomes: Outcomes,
-    most_failures: int,
-    **more: object,
+    call: Call, tally: Tally, most_failures: int, **more: object
 ) -> dict[str, object]:
     """Add to a job's summary whose it is, when it ran, and where it failed."""
-    failed = outcomes.failed_keys(label)
-    failures = await lookup.load(call, failed[:FAILURES_EXAMINED])
-    is_over = not (summary.waiting or summary.running)
-    end = await outcomes.end(label) if is_over else None
-    queue = call.core.queue
-    keys = outcomes.keys(label)
-    first = queue.records[keys[0]] if keys else Record()  # It has just been cleaned.
-    live = list(filter(None, map(queue.records.live.get, keys)))
-    waiting = next((record for record in live if record.state is State.WAITING), None)
-    stuck = None if summary.running else waiting
+    core = call.core
+    summary = jobs.summary_of(call, tally)
+    counts = core.scheduler.jobs.counts.get(tally.label)  # It may have been cleaned.
+    failed = list(islice(counts.failed, FAILURES_EXAMINED)) if counts else []
+    failures = sorted(await lookup.load(call, failed))
+    first = core.queue.records.get(tally.first, Record())
+    stuck = None if summary.running else tally.first_waiting
     starts = (attempt.at for attempt in attempts(first))
     return {
         **summary._asdict(),
         "failures": rows(call, failures[:most_failures]),
         **more,
         "command": first.command[:200],
-        "reason": reasons.reason(call.core, stuck) if stuck else "",
+        "reason": reasons.reason(core, stuck) if stuck else "",
         "owner": first.owner,
         "directory": first.home.directory or None,
         "added": first.added,
         "started": min(filter(None, starts), default=None),
-        "finished": end,
+        "finished": None if tally.is_active else tally.end,
         "colour": colour_of(call, summary.name),
         "failed_on": sorted({node for one in failures for node in failed_on(one)}),
-        "failures_unread": len(failed) - len(failures),
-        "unfinished_owners": sorted({record.owner for record in live}),
-        "is_newest": queue.last_under(summary.name) == label,
-        "fetch_note": fetches.sentence(fetches.fetchers_for(call.core, live)),
+        "failures_unread": summary.failed - len(failures),
+        "unfinished_owners": sorted({record.owner for record in tally.samples}),
+        "is_newest": core.queue.last_under(summary.name) == tally.label,
+        "fetch_note": fetches.sentence(fetches.fetchers_for(core, tally.samples)),
         "template": first.template or None,
     }
 

@@ -89,7 +89,11 @@ async def timeline(call: Call, since: str = "") -> object:
     records = call.core.queue.records
     runs: list[tuple[object, ...]] = []
     colours = {}
-    for _, key, _ in sorted(records.heads(), reverse=True):
+    jobs = call.core.scheduler.jobs
+    keys = {k for k in records.latest(RUNS_MAX) if records.ended_at(k) > begin - DAY_S}
+    keys.update(*(tasks.with_runs for tasks in jobs.open.values()))
+    keys.update(call.core.replicas.living)  # A finished task may still have a run.
+    for _, key, _ in sorted(map(records.head, keys), reverse=True):
         record = records.get(key)
         if record is None:
             continue
@@ -101,7 +105,7 @@ async def timeline(call: Call, since: str = "") -> object:
             if attempt.at and (attempt.end or time.time()) >= begin:
                 runs.append((record.shown, command, *attempt, job))
                 colours[job] = colour_of(call, job)
-        if len(runs) >= RUNS_MAX or record.added < begin - DAY_S:
+        if len(runs) >= RUNS_MAX:
             break
         await call.checkpoint()
     return {

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import codecs
 from hashlib import sha256
-from typing import Iterator
+from itertools import islice
+from typing import Container, Iterable, Iterator
 
 from commands.following import lookup, reasons
 from commands.following.printing import read_piece
@@ -84,9 +85,9 @@ def rows(call: Call, records: list[Record]) -> list[dict[str, object]]:
     ]
 
 
-def squares(records: list[Record]) -> list[tuple[str, str]]:
-    """Return the id and state of each task."""
-    return [(record.shown, record.state.value) for record in records]
+async def squares(call: Call, keys: Iterable[str]) -> list[tuple[str, str]]:
+    """Return the id and state of each task that still exists."""
+    return [(each.shown, each.state.value) for each in await lookup.load(call, keys)]
 
 
 async def tasks(
@@ -95,21 +96,38 @@ async def tasks(
     """List tasks, newest first. `text` is a job, an id prefix or in the command."""
     table = call.core.queue
     start = number("first", first)
-    job = list(table.labels.get(table.last_under(text), ())) if text else []
-    heads = sorted(table.records.heads(), reverse=True)
-    keys = [key for _, key, its_state in heads if state in ("", its_state.value)]
-    if job:
-        members = set(job)
-        keys = [key for key in keys if key in members]
+    job = table.labels.get(table.last_under(text), []) if text else []
+    keys = _newest_first(call, job or table.records.by_age(), state)
+    count = sum(n for each, n in table.counts.items() if state in ("", each.value))
+    if job and not state:
+        count = len(job)
     elif text:
-        keys = await _search(call, keys, text, start + TASKS_MAX)
-    page = keys[start : start + min(number("most", most), TASKS_MAX)]
+        found = list(keys)
+        if not job:
+            found = await _search(call, found, text, start + TASKS_MAX)
+        keys, count = iter(found), len(found)
+    stop = min(start + min(number("most", most), TASKS_MAX), count)
+    page = list(islice(keys, min(start, stop), stop))
     return {
-        "count": len(keys),
+        "count": count,
         "tasks": rows(call, await lookup.load(call, page)),
-        "squares": squares(await lookup.load(call, job[::-1][:SQUARES_MAX])),
+        "squares": await squares(call, job[: -SQUARES_MAX - 1 : -1]),
         "colour": colour_of(call, text),
     }
+
+
+def _newest_first(call: Call, by_age: list[str], state: str) -> Iterator[str]:
+    """Yield those of some tasks that are in a state, or all."""
+    records = call.core.queue.records
+    keys: Iterator[str] = reversed(by_age)
+    # This skips most others quickly. A task is packed once all its runs have stopped.
+    candidates: dict[str, Container[str]] = {
+        State.WAITING.value: records.live,
+        State.RUNNING.value: call.core.replicas.living,
+    }
+    if state:
+        keys = filter(candidates.get(state, records.packed).__contains__, keys)
+    return (key for key in keys if state in ("", records.head(key)[2].value))
 
 
 async def _search(call: Call, keys: list[str], text: str, most: int) -> list[str]:
@@ -169,8 +187,8 @@ async def waits(call: Call) -> object:
     steps = _Steps(call)
     never: list[Record] = []
     ready: list[Record] = []
-    waiting = [r for r in call.core.scheduler.unfinished if r.state is State.WAITING]
-    for record in waiting[:WAITING_EXAMINED]:
+    waiting = (r for r in call.core.scheduler.unfinished if r.state is State.WAITING)
+    for record in list(islice(waiting, WAITING_EXAMINED)):
         awaited = reasons.waits_for(call.core, record)[:GRAPH_TASKS_MAX]
         if reasons.impossible(call.core, record) or _no_node_qualifies(call, record):
             never.append(record)

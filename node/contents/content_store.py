@@ -143,7 +143,8 @@ class ContentStore:
         self.lost_outputs = 0  # how many were evicted, for the doctor
         self.first = Precedence()  # of what other machines are waiting for
         # Set by the owner, and called in threads.
-        self.needed: Callable[[], set[str]] = lambda: set(self.held)
+        # Of the tasks' inputs, `needed` lists only those that it is asked about.
+        self.needed: Callable[[Collection[str]], set[str]] = lambda _: set(self.held)
         self.may_be_input: Callable[[str], bool] = lambda digest: True  # of a live task
         self.unread: Callable[[], set[str]] = set  # outputs that a command waits for
         self.make_more_room: Callable[[int, float], None] = lambda size, age_s: None
@@ -495,7 +496,8 @@ class ContentStore:
 
     def unneeded(self) -> set[str]:
         """Return the contents that neither the core nor a command needs."""
-        return set(self.held) - self.needed() - self.unread()
+        held = set(self.held)
+        return held - self.needed(held) - self.unread()
 
     def reclaimable_bytes(self, directory: str) -> int:
         """Return how much more would be free in a directory after all evictions."""

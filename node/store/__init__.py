@@ -19,7 +19,7 @@ import os
 import threading
 from functools import partial
 from sqlite3 import DatabaseError
-from typing import TYPE_CHECKING, Callable, Iterator, Sequence, TypeVar
+from typing import TYPE_CHECKING, Callable, Iterable, Iterator, Sequence, TypeVar
 
 from node.contents.content_store import DIGEST, FREE_BYTES, ContentStore, digest_of
 from node.disk import write_atomically
@@ -72,8 +72,8 @@ class StoreListener(Protocol):
     def local_contents(self) -> ContentListener:
         """Where to report contents."""
 
-    def needed_contents(self) -> set[str]:
-        """Return the contents that must not be evicted."""
+    def needed_contents(self, inputs: Iterable[str]) -> set[str]:
+        """Return what must not be evicted; of the tasks' inputs, those in `inputs`."""
 
     def may_be_input(self, digest: str) -> bool:
         """In any thread: return False if no unfinished task needs a content."""
@@ -148,7 +148,9 @@ class Store:
         contents.on_estimated = lambda *what: call_soon(
             partial(local_contents.on_estimated, *what)
         )
-        contents.needed = partial(self._in_loop, core.needed_contents)
+        contents.needed = lambda inputs: self._in_loop(
+            partial(core.needed_contents, inputs)
+        )
         contents.may_be_input = core.may_be_input
         contents.is_ghosts = is_ghost
         self._queue = core.queue
@@ -292,7 +294,7 @@ class Store:
         if not archive.size or await self.disk.submit(contents.is_frozen):
             return 0.0
         unnamed = await self.unnamed(await self._loop.in_thread(archive.digests))
-        unnamed -= contents.needed() | contents.unread()
+        unnamed -= contents.needed(unnamed) | contents.unread()
         reading_s = clock() - began
         if unnamed:
             await self._loop.in_thread(archive.remove, unnamed)

@@ -96,7 +96,7 @@ class Outputs:
         size = self.archive.size
         half = max((size + free_bytes(self._home)) // 2, ARCHIVE_BYTES_MIN)
         if size > half and not contents.is_frozen():
-            kept = contents.needed() | contents.unread()
+            kept = contents.needed(contents.held.copy()) | contents.unread()
             contents.lost_outputs += self.archive.shed(size - half, kept)
 
     # --- a disk that fills up ---------------------------------------------------------
@@ -107,7 +107,7 @@ class Outputs:
             return
         contents = self._contents
         began = clock()
-        needed = contents.needed()
+        needed = contents.needed(contents.held.copy())
         unread = contents.unread()
         wanted = max(min(size, TIGHT_BYTES), size - (FREE_BYTES - TIGHT_BYTES))
         self._shed(wanted, needed | unread)

@@ -96,7 +96,7 @@ class Sweeper:
             return 0.0
         reading_began = clock()
         unnamed = await store.unnamed(idle | (released & at_ghosts))
-        unnamed -= store.contents.needed() | store.contents.unread()
+        unnamed -= store.contents.needed(unnamed) | store.contents.unread()
         reading_s = clock() - reading_began
         await self._loop.in_thread(store.contents.drop, unnamed & idle, began)
         for ghost, answer in answers.items():
@@ -121,12 +121,13 @@ def serve_sweeps(loop: Loop, streams: Streams, store: Store) -> None:
     contents = store.contents
 
     async def idle(stream: Stream) -> Fields:
-        unneeded = contents.known() - contents.needed()
-        needed = contents.known() - unneeded
+        known = contents.known()
+        unneeded = known - contents.needed(known)
+        needed = known - unneeded
         return {"digests": list(unneeded), "needed": list(needed), "at": clock()}
 
     async def discard(stream: Stream, digests: list[str], at: float) -> Fields:
-        unneeded = contents.known().intersection(digests) - contents.needed()
+        unneeded = contents.known().intersection(digests) - contents.needed(digests)
         await loop.in_thread(contents.drop, unneeded, at)
         return {"ok": True}
 

@@ -198,11 +198,27 @@ class Snapshot:
         self._large: dict[str, File] = {}
         self._parents: set[str] = set()
         self._bundle_of: dict[str, _Bundle] = {}
+        self.shared: Sequence[str] = ()  # the shared paths, once they are stored ...
+        self._common: Inputs | None = None  # ... as these inputs
+        self._reused: set[str] = set()  # by `reuse_shared`
+
+    def reuse_shared(self, earlier: Snapshot, shared: Sequence[str]) -> None:
+        """Take the shared paths as an earlier snapshot has stored them, if it has."""
+        if earlier._common is None or earlier.shared != shared:
+            return
+        self.shared = earlier.shared
+        self._common = earlier._common
+        self._reused = set(shared).union(*map(parents, shared))
+        self._entries = {p: e for p, e in earlier._entries.items() if p in self._reused}
+        self.skipped = dict(earlier.skipped)
+        for file in self._common.files:
+            self._contents.mark_used(file.digest, is_fresh=True)
 
     @property
     def size(self) -> int:
-        """The total size of the files that are sent."""
-        return sum(e.size for e in self._entries.values() if e.path not in self.skipped)
+        """The total size of the files that are sent, except by an earlier snapshot."""
+        paths = self._entries.keys() - self.skipped.keys() - self._reused
+        return sum(self._entries[path].size for path in paths)
 
     def sizes(self, lists: Sequence[Sequence[str]]) -> dict[str, int]:
         """Look at all paths that are to be taken, and return the sizes of the files."""
@@ -239,10 +255,14 @@ class Snapshot:
     ) -> Iterator[list[Inputs]]:
         if not self._entries:
             self.sizes([shared, *own])
-        shared = self._describe_all(shared)
-        common = self._whole(shared, LARGE_FILES_MAX - OWN_PATHS_MAX, SHARED_LIST_BYTES)
+        if self._common is None:
+            usable = self._describe_all(shared)
+            most = LARGE_FILES_MAX - OWN_PATHS_MAX
+            self._common = self._whole(usable, most, SHARED_LIST_BYTES)
+            self.shared = shared
+        common = self._common
         room = max(LARGE_FILES_MAX - len(common.files), 0)
-        known = set(shared)
+        known = self._entries.keys() & shared
         wanted = [
             self._describe_all(path for path in paths if path not in known)
             for paths in own

@@ -127,7 +127,9 @@ class Store:
         """Evict unneeded contents until `size` bytes fit; return whether they do."""
         most = self.host.capacity * share - size
         if self.used() > most:
-            for digest in sorted(self.host.files - self.node.needed_contents()):
+            for digest in sorted(
+                self.host.files - self.node.needed_contents(self.host.files)
+            ):
                 if self.used() > most:
                     self.host.files.remove(digest)
                     self.tell(self.node.local_contents.on_dropped, digest)

@@ -24,7 +24,7 @@ BOUNDED = {
     "DatabaseWriter.recent_outputs",
     "HashTree.branches",
     "Inventory._gone",
-    "Inventory.by_writer",
+    "Inventory._by_writer",
     "JobSpeeds.nodes",
     "PackedCopy.kept",
     "Speeds._jobs",

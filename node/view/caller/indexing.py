@@ -76,6 +76,7 @@ class Claims(NamedTuple):
     entries_max: int = ENTRIES_MAX
     keeps_names: bool = False  # see added_names.py
     spelled: Collection[str] = ()  # absolute paths and patterns that only code names
+    share: float = 1.0  # the part of its map's rows that these claims are for
 
 
 @lru_cache(maxsize=1)
@@ -238,7 +239,7 @@ def make_index(
         claims.outer,
         withheld,
         names,
-        EXAMINED_MAX + EXAMINED_PER_INPUT * len(claims.sent),
+        EXAMINED_MAX + int(EXAMINED_PER_INPUT * len(claims.sent) / claims.share),
     )
 
 

@@ -172,6 +172,10 @@ class Tree:
                 return path[len(root) + 1 :].lstrip("/")
         raise Outside
 
+    def forget_listings(self) -> None:
+        """Free the memory of the names that have been read."""
+        self._listings = {}
+
     def index(self) -> None:
         """List the top, so that `cannot_exist` can rule paths out."""
         with suppress(OSError):

@@ -84,10 +84,10 @@ def test_results_are_kept_while_a_later_task_waits_for_them():
     last = comrade.add(second, f"99-{W}")
     for key in (first, second):
         comrade.core.on_delivery(key, comrade.end(key), Delivery.DELIVERED)
-    assert {result(first), result(second)} <= comrade.core.needed_contents()
+    assert {result(first), result(second)} <= comrade.core.needed_contents(())
     assert not comrade.core.scheduler.may_forget(first)
     comrade.core.delete([last])
-    assert not comrade.core.needed_contents() and comrade.core.scheduler.may_forget(
+    assert not comrade.core.needed_contents(()) and comrade.core.scheduler.may_forget(
         first
     )
 
@@ -101,9 +101,9 @@ def test_an_undelivered_result_is_kept_and_its_task_does_not_run_again():
     record = core.queue.records[key]
     assert (record.state, record.delivery_error) == (State.DONE, "disk full")
     assert record.is_away and not core.is_coming(record) and not comrade.brought()
-    assert core.needed_contents() == {result(key)}
+    assert core.needed_contents(()) == {result(key)}
     core.on_delivery(key, run, Delivery.DELIVERED)
-    assert not core.queue.records[key].delivery_error and not core.needed_contents()
+    assert not core.queue.records[key].delivery_error and not core.needed_contents(())
 
 
 def test_a_lost_result_requeues_its_task_and_blocks_the_tasks_after_its_job():

@@ -60,7 +60,7 @@ def test_fetching_ahead_is_shown_only_for_jobs_that_the_machine_could_run(cluste
 def test_the_progress_line_has_room_for_it_beside_any_advice(
     cluster, monkeypatch, leave
 ):
-    monkeypatch.setattr(Departure, "decide", lambda self, records: leave)
+    monkeypatch.setattr(Departure, "decide", lambda self, *tasks: leave)
     (task,) = cluster.worker("old2").runs.values()
     clients = [cluster.client("wait", word, tty="2") for word in ("job", task.shown)]
     cluster.advance(1)

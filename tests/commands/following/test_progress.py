@@ -46,7 +46,7 @@ def test_without_a_terminal_it_says_once_why_a_task_cannot_start(line):
     ],
 )
 def test_the_advice_fits_beside_the_counts(monkeypatch, leave, ending):
-    monkeypatch.setattr(Departure, "decide", lambda self, records: leave)
+    monkeypatch.setattr(Departure, "decide", lambda self, *tasks: leave)
     comrade = OfflineComrade(cores=10)
     client = start(comrade, "map echo -- " + "x " * 100, tty="2")
     comrade.end(comrade.records()[0].key, 1)
@@ -58,7 +58,7 @@ def test_the_advice_fits_beside_the_counts(monkeypatch, leave, ending):
 
 @pytest.mark.parametrize("leave", [PowerOffAnswer.YES, PowerOffAnswer.MOSTLY])
 def test_the_advice_mentions_diskless_machines(monkeypatch, leave):
-    def decide(self, records):
+    def decide(self, *tasks):
         self.relies_on_memory = True
         return leave
 
@@ -85,7 +85,7 @@ def test_why_says_what_is_missing_before_this_machine_may_go(monkeypatch):
 
 
 def test_a_run_needs_its_caller(monkeypatch):
-    monkeypatch.setattr(Departure, "decide", lambda self, records: PowerOffAnswer.YES)
+    monkeypatch.setattr(Departure, "decide", lambda self, *tasks: PowerOffAnswer.YES)
     client = start(OfflineComrade(), "run true", tty="2")
     assert client.answer.progress[-1].endswith(MUST_STAY)
 

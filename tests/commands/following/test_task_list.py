@@ -6,6 +6,7 @@ import tracemalloc
 import pytest
 
 from cluster.contents.due_results import Delivery
+from commands.following import time_left
 from commands.following.task_list import TaskList
 from records import table
 from records.checks import canonical
@@ -101,14 +102,14 @@ def unpacked_records():
 def test_a_wait_does_not_hold_the_records_of_undelivered_tasks(monkeypatch):
     monkeypatch.setattr(table, "RECENT_MAX", 0)
     before = unpacked_records()
-    comrade, keys = with_waiting_job(100)
+    comrade, keys = with_waiting_job(300)
     client = comrade.client("wait", "job")
     comrade.advance(1)
     for key in keys:
         end_with_result(comrade.core.queue, key)
     comrade.advance(1)
     assert client.answer.code is None and not comrade.logged
-    assert unpacked_records() - before < 20
+    assert unpacked_records() - before < time_left.SAMPLE_TASKS + 20
 
 
 def test_a_wait_counts_the_results_that_have_yet_to_arrive():

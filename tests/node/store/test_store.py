@@ -198,7 +198,7 @@ def test_inputs_of_unfinished_tasks_stay_even_if_an_equal_content_is_released(
     store, queue = node.store, Queue(lambda *_: None)
     files, local_contents = store.contents.held, Told()
 
-    def needed():
+    def needed(inputs=()):
         waiting = queue.records.live.values()
         return {file.digest for task in waiting for file in task.needs.files}
 

@@ -238,7 +238,7 @@ def test_a_trace_has_whole_programs_without_the_pack_or_is_not_made(caller, is_a
 
 def test_only_the_latest_traces_and_those_of_unfinished_jobs_stay(caller):
     contents, digests = caller.contents, []
-    contents.needed = lambda: set(digests[:1])
+    contents.needed = lambda inputs: set(digests[:1])
     for number in range(6):
         digests += contents.keep_many([([b"%d" % number], 1)], is_fresh=False)
         cached_packs.CachedPacks(caller.state, contents).note(

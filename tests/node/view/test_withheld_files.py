@@ -11,7 +11,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from commands.inputs.choosing import GUESSED, InputRequest, choose_in_batches
+from commands.inputs.choosing import choose_in_batches
+from commands.inputs.input_request import GUESSED, InputRequest
 from commands.pool.staged_inputs import store_staged
 from commands.port.remote_work import WorkSite
 from commands.software.survey import Shell

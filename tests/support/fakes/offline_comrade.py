@@ -132,6 +132,9 @@ class OfflineComrade:
     def call_soon(self, then):
         self._soon.append(then)
 
+    def wait(self, start):
+        """Its threads run to their ends at once, so none can wait for the loop."""
+
     def in_thread(self, job, *args):
         def work():
             try:

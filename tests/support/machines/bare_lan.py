@@ -140,18 +140,21 @@ class UserMachine(netlab.Machine):
         self.prefix += [root, str(self.top), str(scratch / "dev")]
         self.prefix += [f"{quotas.MOUNT if setup.share else ':'}; {setup.mounts}"]
         if setup.share:
-            self.quota = quotas.Quota(self.space, setup.share)
-            if setup.is_caller:
-                self.quota.double_weight()
-            if setup.has_slow_disk:
-                self.quota.slow_down_disk(self.user_home)
-            if setup.memory_mb:
-                self.quota.limit_memory(setup.memory_mb << 20)
-                self.env["LEORONIC_MEMORY"] = f"{setup.memory_mb}M"
-            self.prefix[:0], self.env["LEORONIC_CORES"] = self.quota.prefix, "1"
+            self._set_quota(setup)
         self.prefix += ["setarch", "i686"] if setup.system == BARE_I386 else []
         self.prefix += ["setpriv", f"--reuid={self.uid}", f"--regid={self.uid}"]
         self.prefix += ["--clear-groups", "env", "PATH=" + path]
+
+    def _set_quota(self, setup):
+        self.quota = quotas.Quota(self.space, setup.share)
+        if setup.is_caller:
+            self.quota.double_weight()
+        if setup.has_slow_disk:
+            self.quota.slow_down_disk(self.user_home)
+        if setup.memory_mb:
+            self.quota.limit_memory(setup.memory_mb << 20)
+            self.env["LEORONIC_MEMORY"] = f"{setup.memory_mb}M"
+        self.prefix[:0], self.env["LEORONIC_CORES"] = self.quota.prefix, "1"
 
     def _mount_disk(self, megabytes):
         """The disk lasts until the LAN is closed, in the tests' own mount namespace."""

@@ -1,14 +1,14 @@
 """Whether a library of 100,000 files costs more for each than one of 100 (needs root).
 
-    bash tests/run --bench many_files
-    MANY_FILES="photos:3000 start:50000 cost:5000" bash tests/run --bench many_files
+    bash tests/run --bench large_library
+    LIBRARY_ROWS="photos:3000 start:50000 cost:5000" bash ...
 
 A row is a kind and a number of files. The files are in folders of 100, two levels deep,
 and the map shows its progress on a terminal. The machines are those of real_jobs.py.
 
     photos  the first 200 s of a job with large photos, beside GNU parallel
     start   the first task, and the nodes' memory, with files of 20 MB
-    cost    the laptop's node's processor time for a task, with small photos
+    cost    the node's processor time for a task, with small photos on the laptop alone
     night   a whole job of small photos with a helper that has 512 MiB, and its --resume
     again   --resume and clean on one machine, beside version 1.5
 """
@@ -34,10 +34,10 @@ from tests.support.versions import releases
 
 ROWS = """photos:100 photos:10000 start:100000 cost:2000 cost:20000 cost:100000
     night:20000 again:20000"""
-WINDOW_S = float(os.environ.get("MANY_SECONDS", 200))
-WAYS = os.environ.get("MANY_WAYS", "parallel cold").split()
+WINDOW_S = float(os.environ.get("LIBRARY_SECONDS", 200))
+WAYS = os.environ.get("LIBRARY_WAYS", "parallel cold").split()
 TIMEOUT_S = 7200
-COUNTED = 1200  # tasks over which `cost` measures
+COUNTED = 1000  # tasks over which `cost` measures
 FIND = "find in -name '*.jpg' | sort"
 HALVE = "mkdir -p out/{//}; convert -limit thread 1 {} -resize 50% out/{}"
 SMALL_PHOTO = (
@@ -141,7 +141,9 @@ def start(count):
         laptop = lan.first
         folder = library_on(laptop, write_sparse, count)
         began = time.time()
-        with mapping(laptop, folder, "head -c1 {} >{}.out; sleep 3") as has_ended_within:
+        with mapping(
+            laptop, folder, "head -c1 {} >{}.out; sleep 3"
+        ) as has_ended_within:
             for machine in lan.all:
                 while job_on(machine)["tasks"] < count:
                     assert not has_ended_within(10)
@@ -154,9 +156,9 @@ def start(count):
 
 
 @contextmanager
-def small_photos(count, helper=USUAL.helper):
-    setups = USUAL.laptop._replace(copy_limit="64M"), helper._replace(system=BARE)
-    with bare_lan(setups[1], first=setups[0], is_drained=False) as lan:
+def small_photos(count, *helpers):
+    laptop = USUAL.laptop._replace(copy_limit="64M")
+    with bare_lan(*helpers, first=laptop, is_drained=False) as lan:
         yield lan, library_on(lan.first, write_small_photo, count)
 
 
@@ -165,33 +167,26 @@ def results_in(folder):
 
 
 def cost(count):
-    """Adding is measured apart, on drained machines."""
+    """The laptop is alone. Adding is measured while it is drained."""
     with small_photos(count) as (lan, folder):
-        for machine in lan.all:
-            machine.call("leoronic_drain")
-        pids = [machine.pid for machine in lan.all]
-        began = list(map(cpu_of, pids))
-        with mapping(lan.first, folder, HALVE) as has_ended_within:
-            used = None
-            while used is None or cpu_of(*pids) > used + 0.5:  # until both are quiet
-                used = cpu_of(*pids)
-                assert not has_ended_within(5)
-            added = list(map(cpu_of, pids))
-            assert all(job_on(machine)["tasks"] == count for machine in lan.all)
-            for machine in lan.all:
-                machine.call("leoronic_undrain")
+        laptop = lan.first
+        laptop.call("leoronic_drain")
+        began = cpu_of(laptop.pid)
+        with mapping(laptop, folder, HALVE) as has_ended_within:
+            used = -1.0
+            while cpu_of(laptop.pid) > used + 0.1:
+                used = cpu_of(laptop.pid)
+                assert not has_ended_within(2)
+            assert job_on(laptop)["tasks"] == count
+            laptop.call("leoronic_undrain")
             marks = []
-            for wanted in 300, 300 + COUNTED:  # The helper has its programs by then.
+            for wanted in 100, 100 + COUNTED:
                 while results_in(folder) < wanted:
                     assert not has_ended_within(1)
-                marks.append((results_in(folder), *map(cpu_of, pids)))
-    tasks, *running = (after - before for before, after in zip(*marks))
-    for name, start_s, added_s, running_s in zip(
-        ("laptop", "helper"), began, added, running
-    ):
-        adding_ms, running_ms = (added_s - start_s) / count, running_s / tasks
-        print(f"  {name}: {1000 * adding_ms:.2f} ms to add a task,", end=" ")
-        print(f"and {1000 * running_ms:.2f} ms to run it", flush=True)
+                marks.append((results_in(folder), cpu_of(laptop.pid)))
+    tasks, running_s = (after - before for before, after in zip(*marks))
+    print(f"  {1000 * (used - began) / count:.2f} ms to add a task,", end=" ")
+    print(f"and {1000 * running_s / tasks:.2f} ms to run it", flush=True)
 
 
 def timed(node, script, folder):
@@ -233,7 +228,9 @@ def again(count):
             used = cpu_of(node.pid)
             timed(node, "leoronic_clean; sleep 60", folder)
             clean_s = cpu_of(node.pid) - used
-            print(f"  {name}: --resume {resume_s:.1f} s, clean {clean_s:.1f} s,", end="")
+            print(
+                f"  {name}: --resume {resume_s:.1f} s, clean {clean_s:.1f} s,", end=""
+            )
             print(f" then {memory_of(node.pid, 'VmRSS'):.0f} MiB", flush=True)
 
 
@@ -242,10 +239,10 @@ def measure():
     lacking = "" if shutil.which("/usr/bin/convert") else "needs ImageMagick"
     why_not = netlab.missing() or testbed.missing() or lacking
     if why_not:
-        print("many_files: " + why_not)
+        print("large_library: " + why_not)
         return
     kinds = {kind.__name__: kind for kind in (photos, start, cost, night, again)}
-    for row in os.environ.get("MANY_FILES", ROWS).split():
+    for row in os.environ.get("LIBRARY_ROWS", ROWS).split():
         print(row, flush=True)
         name, count = row.split(":")
         kinds[name](int(count))
