@@ -485,6 +485,7 @@ class Core(Node):
         `wait_for_peer`, the answer only says that the tasks are on this disk.
         """
         adding = AddProgress()
+        files = {file for task in tasks for file in task.needs.files}
         for file in {f for task in tasks if not task.origin for f in task.needs.files}:
             if not is_in_place(file.digest):  # That may be on a ghost's machine.
                 self.local_contents.on_stored(file.digest, file.size)
@@ -495,12 +496,15 @@ class Core(Node):
             if error is not None:
                 is_id_taken = isinstance(error, IdConflict)
                 self.emit(Acked(callback, [], str(error), is_id_taken=is_id_taken))
-            elif not wait_for_peer:
+                return
+            if not wait_for_peer:
                 self.emit(Acked(callback, keys, ""))
-                self.acknowledger.secure_added(lambda _: None, keys, are_all_new, None)
-            else:
-                tracker = adding if wait_for_files else None
-                self.acknowledger.secure_added(callback, keys, are_all_new, tracker)
+            self.acknowledger.secure_added(
+                callback if wait_for_peer else lambda _: None,
+                keys,
+                files if are_all_new else None,
+                adding if wait_for_peer and wait_for_files else None,
+            )
 
         self.adder.add(tasks, wall, account, on_added)
         return adding

@@ -208,7 +208,7 @@ class LazyText:
         self._record = record
 
     def __str__(self) -> str:
-        return text_of(self._record)
+        return self._record.text or text_of(self._record)
 
 
 def decode(text: str) -> Record:

@@ -366,6 +366,20 @@ def _condition(value: object) -> Condition:
 
 
 @lru_cache(maxsize=NEEDS_CACHED)
+def _checked_submitter(submitter: Submitter) -> Submitter:
+    return _decode_submitter(canonical(_encode_submitter(submitter)))
+
+
+@lru_cache(maxsize=NEEDS_CACHED)
+def checked_needs(needs: Needs) -> Needs:
+    """Return needs as a peer would read them; ValueError if they exceed a limit."""
+    values: dict[str, object] = dict(zip(_NEEDS_IN_ORDER, NO_NEEDS))
+    values.update(_unusual(_NEEDS_IN_ORDER, needs._replace(submitter=None), NO_NEEDS))
+    values["by"] = needs.submitter and _checked_submitter(needs.submitter)
+    return Needs._make(values.values())
+
+
+@lru_cache(maxsize=NEEDS_CACHED)
 def encode_needs(needs: Needs) -> str:
     """Return the JSON text of needs, or raise ValueError if they exceed a limit."""
     fields = _unusual(_NEEDS_IN_ORDER, needs._replace(submitter=None), NO_NEEDS)

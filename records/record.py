@@ -77,6 +77,11 @@ class Label(str):
     def __init__(self, text: str = "") -> None:
         self.name = text.partition("/")[0]
 
+    @property
+    def key(self) -> str:
+        """The key of the job's first task."""
+        return self.partition("/")[2]
+
 
 class Home(str):
     """Where a task's results go, as NODE:DIRECTORY; '' if they stay where they are."""

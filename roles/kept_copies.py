@@ -16,7 +16,6 @@ from contextlib import suppress
 
 from cluster.base import Node
 from net import Fields
-from node.contents.content_store import ContentStore
 from node.futures import spawn
 from node.links.services import Service
 from node.links.streams import Stream, Streams
@@ -160,14 +159,5 @@ class KeptCopies:
             if total <= bound:
                 break
             with suppress(OSError):
-                if not contents.is_ghosts:
-                    _keep_outline(contents, digest)
-                contents.drop_copy(digest, began)
+                contents.drop_to_outline(digest, began)
             total -= 0 if digest in contents.held else sizes[digest]
-
-
-def _keep_outline(contents: ContentStore, digest: str) -> None:
-    from node.contents.manifest import BadManifest, outline_of
-
-    with suppress(BadManifest):  # It is some other content.
-        contents.originals.add_outline(digest, outline_of(contents.path(digest)))

@@ -21,6 +21,7 @@ from cluster.frames import Holding, Presence
 from cluster.owner import NEVER, Owner
 from cluster.replication.membership import Membership
 from cluster.replication.replication import PATIENCE_S, Replication
+from records.needs import File
 from records.record import UNFINISHED, Record
 from taskqueue import Queue
 
@@ -134,14 +135,17 @@ class Acknowledger:
         self,
         ticket: OnAcked,
         keys: list[str],
-        is_saved: bool,
+        files: set[File] | None,
         adding: AddProgress | None,
     ) -> None:
-        """Acknowledge new tasks once they are safe.
+        """Acknowledge added tasks once they are safe.
 
-        Their large inputs are waited for only if there is an `adding` to track them.
+        Their `files` are given if all tasks are new, and so on this disk. The large
+        ones are waited for only if there is an `adding` to track them.
         """
-        files = {file for task in self._unfinished(keys) for file in task.needs.files}
+        is_saved = files is not None
+        if files is None:
+            files = {f for task in self._unfinished(keys) for f in task.needs.files}
         small = {file.digest for file in files if not is_large(file)}
         self._not_on_disk.add(small)
         self._not_copied.add(small)

@@ -20,7 +20,7 @@ from taskqueue import Queue
 SLICE = 250  # tasks handled in one turn: a few ms
 ROWS_SLICE = 5000  # rows that are prepared for the disk in one turn
 RECORD_BYTES_MAX = 900000  # in a frame of 1 MiB, which leaves room for its runs
-ESCAPED_MAX = 14  # the most bytes that one character takes in a frame
+TEXTS_BYTES = 4 << 20  # of a list's records are encoded only once, and kept meanwhile
 TOO_LONG = "CONDITIONS and names in FILES are too long for one task; split it"
 DISK_IS_SILENT = "this node's disk doesn't answer"
 
@@ -112,7 +112,9 @@ class Adder:
                 record.account = account
                 keys.append(record.key)
                 if record.key not in new and record.key not in self._queue.records:
-                    size += _checked_size(record)
+                    text = _checked_text(record)
+                    size += len(text)
+                    record.text = text if size < TEXTS_BYTES else ""
                     new[record.key] = record
                     self._reserved[record.name] = record.key
                 if len(keys) % SLICE == 0:
@@ -122,7 +124,7 @@ class Adder:
             then([], False, problem)
         else:
             for number, record in enumerate(new.values(), 1):
-                self._queue.join(record)
+                self._queue.join(record, record.text)
                 # A row with an own id stays dirty: a failed add of that id may drop it.
                 if not record.name:
                     self._disk.dirty.pop(record.key, None)
@@ -168,13 +170,12 @@ class Adder:
         return self._queue.new(key, task, self._name, wall)
 
 
-def _checked_size(record: Record) -> int:
-    """Return a record's approximate size; raise ValueError if no frame can carry it."""
-    needs_size = len(text_of_needs(record.needs))
-    size = needs_size + len(record.command) + len(record.value)
-    if needs_size > NEEDS_BYTES_MAX:
+def _checked_text(record: Record) -> str:
+    """Return a record's text; raise ValueError if no frame can carry it."""
+    text = text_of(record)
+    if len(text) > NEEDS_BYTES_MAX // 2 and (  # A frame may double its length.
+        len(text_of_needs(record.needs)) > NEEDS_BYTES_MAX
+        or len(canonical(text)) > RECORD_BYTES_MAX
+    ):
         raise ValueError(TOO_LONG)
-    may_overflow = size * ESCAPED_MAX > RECORD_BYTES_MAX
-    if may_overflow and len(canonical(text_of(record))) > RECORD_BYTES_MAX:
-        raise ValueError(TOO_LONG)
-    return size
+    return text

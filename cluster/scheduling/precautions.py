@@ -5,9 +5,10 @@ Spare copies of inputs and a trace of programs take time from the job's tasks. S
 1. A short job for which its caller needs the processor gets neither.
 2. One spare copy is made, if another machine could run the task.
 3. Any other copy must be *cheap*, or use only idle machines.
-4. While a job is *attended*, its trace has a budget, and the other machines start
-   their first tasks before the spare copies fill the links. That is while a map waits
-   for it on a machine that works, and nothing suggests that the user is leaving.
+4. While a job is *attended*, its trace has a budget, it gets spare copies only if they
+   take a few minutes, and the other machines start their first tasks before those fill
+   the links. That is while a map waits for it on a machine that works, and nothing
+   suggests that the user is leaving.
 
 None of this limits seven-field tasks, or an add that waits for its copies (D10).
 """
@@ -24,6 +25,7 @@ from cluster.scheduling.spare_room import SpareRoom
 from records.record import Record
 
 CHEAP_SHARE, TRACE_SHARE = 0.01, 0.02  # of a job's time, on each machine
+ATTENDED_S = 300.0  # Copies that take longer slow a job down, and nobody awaits them.
 TRACED_BYTE_S = 7e-8  # of processor time at each end, for a byte of a program
 
 
@@ -100,7 +102,8 @@ class Precautions:
             return True
         bytes_s = max(caller.rates.values(), default=move_costs.USUAL_BYTES_S)
         size = self._room.of(record, now).uncopied_bytes
-        return size < bytes_s * self._times.left_s(record, now)
+        left_s = self._times.left_s(record, now)
+        return size < bytes_s * (min(left_s, ATTENDED_S) if is_attended else left_s)
 
     def is_cheap(self, record: Record, worker: Worker, now: float) -> bool:
         """Return whether a busy machine may get and pass on all of a job's inputs."""

@@ -46,7 +46,7 @@ class UnreadOutputs:
         self._call = call
         self._reader = OutputReader([which for which, _ in streams], self._on_finished)
         self._due: deque[_Due] = deque()
-        self._is_copying = False
+        self._is_copying = self._is_evicting = self._has_printed = False
         self._copied: dict[str, int] = {}  # bytes by task, until they are printed
         self._copied_bytes = 0
         self._has_streams = bool(streams)
@@ -77,9 +77,23 @@ class UnreadOutputs:
         self._copied_bytes -= self._copied.pop(record.key, 0)
         digests = {content.digest for content in outputs}
         store = self._call.role.store
-        store.contents.on_printed(digests)
+        if store.contents.on_printed(digests):
+            self._has_printed = True
+            if not self._is_evicting:
+                spawn(self._evict_printed())
         if digests and record.key not in self._call.core.queue.records:
             store.release(digests)  # The sweep after its removal has spared them.
+
+    async def _evict_printed(self) -> None:
+        role = self._call.role
+        self._is_evicting = True
+        try:
+            while self._has_printed:
+                self._has_printed = False
+                with suppress(OSError, RuntimeError):  # The disk's watch reports those.
+                    await role.loop.in_thread(role.store.contents.evict_printed)
+        finally:
+            self._is_evicting = False
 
     def _on_finished(self, record: Record, outputs: Sequence[Content]) -> None:
         for content in outputs:

@@ -113,6 +113,7 @@ class FilePlan:
         self.parts = {}
         self.indexes = []
         self._spelled.begin_portion()
+        self.privacy.remember_folders()
         self._selector.begin_portion(self._shared_outside)
         self._outside.is_reading_line = True
         if self._request.no_send:

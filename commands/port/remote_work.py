@@ -153,7 +153,8 @@ async def run_on(
 class Replies:
     """A remote generator on a node ('' is this one). It works ahead until closed.
 
-    It pauses while AHEAD_BYTES of its replies are waiting to be read.
+    After AHEAD_BYTES of replies, it pauses until the reader waits for more. That bounds
+    the memory, and two threads that compute at once would lose a quarter of their time.
     """
 
     def __init__(
@@ -163,7 +164,7 @@ class Replies:
         self._received = bytearray()
         self._arrival: LoopFuture[None] = LoopFuture()
         self._end: Exception | None = None  # why nothing more will arrive
-        self._is_closed = False
+        self._is_closed = self._is_awaited = False
         self._on_room: Callable[[None], object] | None = None  # lets it go on
         data = json.dumps(request).encode("ascii")
         self._work = spawn(self._run(node, function, data))
@@ -179,9 +180,11 @@ class Replies:
             if self._end is not None:
                 raise self._end
             self._arrival = LoopFuture()
+            self._is_awaited = True
+            self._go_on()
             await self._arrival
+        self._is_awaited = False
         line, _, self._received = self._received.partition(b"\n")
-        self._go_on()
         return _decode(bytes(line))
 
     def close(self) -> None:
@@ -191,8 +194,8 @@ class Replies:
         self._work.cancel()
 
     def _go_on(self) -> None:
-        is_ahead = len(self._received) >= AHEAD_BYTES and self.has_next
-        if self._on_room is not None and (self._is_closed or not is_ahead):
+        is_wanted = self._is_awaited and not self.has_next
+        if self._on_room is not None and (self._is_closed or is_wanted):
             then, self._on_room = self._on_room, None
             then(None)
 
@@ -231,7 +234,8 @@ class Replies:
             data = await stream.read()
             while data:
                 self._take(data)
-                await from_callback(self._await_room)
+                if len(self._received) >= AHEAD_BYTES:
+                    await from_callback(self._await_room)
                 data = await stream.read()
             if stream.error:
                 raise OSError(stream.error)

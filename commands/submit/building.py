@@ -29,6 +29,7 @@ from commands.software.survey import Shell, Survey
 from commands.submit import machine_check, stdin
 from commands.submit.values import Values, parse_aside
 from commands.submit.variables import describe_shell, warn_of_unsent
+from node.workspace.snapshot import OWN_PATHS_MAX
 from records.compat import NamedTuple
 from records.needs import (
     COMMAND_BYTES_MAX,
@@ -538,5 +539,6 @@ def with_inputs(needs: Needs, recipe: Recipe, reply: ChosenInputs, index: int) -
         results = reply.outside_results
         targets = (t._replace(is_result=t.path in results) for t in needs.targets)
         needs = needs._replace(targets=tuple(targets))
-    fields.check_needs(needs)
+    if not index or len(part.paths) + len(part.omitted) > OWN_PATHS_MAX:
+        fields.check_needs(needs)  # for its message; the queue checks every task
     return needs

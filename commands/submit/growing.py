@@ -19,7 +19,9 @@ from commands.port.errors import CommandError, Refused
 from commands.port.wording import counted
 from commands.submit.building import Builder
 from commands.submit.notifying import Notification
-from records.record import Label, NewTask, State
+from records.record import Label, NewTask, Phase, State
+
+START_S, LOOK_S = 10.0, 0.1  # the longest wait for the machines' first tasks
 
 
 async def add_while_reading(
@@ -40,9 +42,13 @@ async def add_while_reading(
         added = lookup.listing(call, records)
         label = added[0].label
         with UnreadOutputs(call, BOTH) as unread:
+            until = call.core.now + START_S
             while rest.remaining:
                 await unread.expect(lookup.listing(call, records))
                 call.progress(_progress(call, label, len(added), total))
+                while call.core.now < until and _are_starting(call, label):
+                    await call.sleep(LOOK_S)
+                until = 0.0
                 try:
                     tasks = await rest.more_tasks()
                     if _was_stopped(call, added):
@@ -59,6 +65,24 @@ async def add_while_reading(
     finally:
         call.core.deliveries.release(hold)
         call.control.changed.set()
+
+
+def _are_starting(call: Call, label: str) -> bool:
+    """Return whether adding more would only delay some machine's first task.
+
+    It needs this node's time for its programs, and has enough tasks to begin with.
+    """
+    scheduler = call.core.scheduler
+    workers = [worker for worker in scheduler.workers.values() if worker.is_open]
+    job = scheduler.jobs.counts.get(label)
+    if not job or job.count(State.WAITING) < 2 * sum(each.cores for each in workers):
+        return False
+    return any(
+        all(
+            task.runs[key].phase is not Phase.STARTED for key, task in each.runs.items()
+        )
+        for each in workers
+    )
 
 
 def _progress(call: Call, label: str, added: int, total: int) -> str:

@@ -171,7 +171,13 @@ async def _choose_job(
         label = continuation.earlier[0].label
         _explain_continuation(call, label.name, continuation, options)
         await resuming.warn_of_regrouping(call, continuation.earlier, sweep)
+        _warn_of_forgotten(call, continuation, len(sweep.rows))
         return continuation, str(label)
+    if resumes and sweep.rows:
+        call.err(
+            "there is no earlier job of this line to resume, so all values run. "
+            + _forgetting(call)
+        )
     name = options.name or building.new_name(call, prefix)
     return afresh, building.label_for(call, name)
 
@@ -344,6 +350,26 @@ def _warn_of_outdated(call: Call, records: Sequence[Record]) -> None:
             f"an earlier map of this command has {tasks} with other inputs or options. "
             f"To stop that: leoronic_del_task {target}"
         )
+
+
+def _warn_of_forgotten(call: Call, continuation: Continuation, count: int) -> None:
+    """Say so if rows without an earlier task may have had one. The oldest go first."""
+    known = len(continuation.reused) + len(continuation.replaced)
+    unknown = count - known - len(continuation.outdated)
+    is_forgotten = call.core.queue.purged.covers
+    jobs = [job for job in map(Label, continuation.jobs) if is_forgotten(job.key)]
+    if unknown > 0 and jobs:
+        call.err(
+            f"{min(jobs).name} has lost some of its tasks, so {counted(unknown)} may "
+            f"repeat earlier work. {_forgetting(call)}"
+        )
+
+
+def _forgetting(call: Call) -> str:
+    return (
+        "Finished tasks are forgotten after leoronic_clean, "
+        f"and beyond the latest {call.core.queue.keep:,}"
+    )
 
 
 def _spoiled(continuation: Continuation) -> list[str]:

@@ -4,9 +4,10 @@ It holds tasks' inputs and results, and outputs too large for the database. Its 
 may block on the disk, so they are for threads, and any thread may call them. For large
 data, a user's own file takes the place of the stored one (originals.py).
 
-When space is short, contents are evicted: inputs first, then delivered results, then
-outputs, each in the order of their last use. Outputs that a command has yet to print
-are left to output_store.py. Three kinds are never removed:
+When space is short, contents are evicted: outputs that have been printed here, then
+inputs, delivered results and other outputs, each in the order of their last use. The
+first kind goes early, since the user's file takes the same space again (D23). Outputs
+that a command has yet to print are left to output_store.py. Three kinds always stay:
 
     needed   what unfinished tasks and undelivered results need; the core says which
     fresh    what was just stored and no record names yet, because its add or its run's
@@ -162,7 +163,8 @@ class ContentStore:
         self._stored_at = 0.0  # ... and the latest of these times
         self._used: dict[str, float] = {}  # when each was last stored or named
         self._produced: set[str] = set()  # outputs and results
-        self._printed: set[str] = set()  # the outputs among them
+        self._unseen: set[str] = set()  # the outputs among them that nobody has taken
+        self._printed: set[str] = set()  # the outputs that a command has printed here
         self._unserved: dict[str, float] = {}  # ... of which a ghost has the only copy
 
     def open(self) -> None:
@@ -416,15 +418,21 @@ class ContentStore:
         A ghost stores no record of an add or of a delivery, so this is how it learns
         that it no longer has the only copy.
         """
-        self.on_printed(digests)
+        self._unseen.difference_update(digests)
         if self.is_ghosts:
             for digest in digests:
                 self._fresh.pop(digest, None)
                 self._unserved.pop(digest, None)
 
-    def on_printed(self, digests: Iterable[str]) -> None:
-        """Let outputs that have reached their reader go sooner. Does not block."""
-        self._printed.difference_update(digests)
+    def on_printed(self, digests: Iterable[str]) -> bool:
+        """Let outputs that have reached their reader go first. Does not block.
+
+        Returns whether any of them is stored here.
+        """
+        stored = [digest for digest in digests if digest in self.held]
+        self._unseen.difference_update(stored)
+        self._printed.update(stored)
+        return bool(stored)
 
     def on_record(self, text: str) -> None:
         """Take note of a stored record: the contents it introduces are no longer fresh.
@@ -447,7 +455,8 @@ class ContentStore:
                 new = introduced - self._produced
                 self._unserved.update(dict.fromkeys(new, now))
             self._produced.update(introduced)
-            self._printed.update(introduced.intersection(OUTPUT.findall(runs)))
+            outputs = introduced.intersection(OUTPUT.findall(runs))
+            self._unseen.update(outputs - self._printed)
 
     def is_fresh(self, digest: str, idle_s: float = FRESH_IDLE_S) -> bool:
         """Return whether a record may be about to name a content."""
@@ -475,23 +484,33 @@ class ContentStore:
         if self._available() < size:
             self.make_more_room(size, age_s)
 
+    def evict_printed(self) -> None:
+        """Evict printed outputs, as far as they take the room of `spare_reserve`."""
+        size = self.spare_reserve()
+        if self._available() < size and not self.is_frozen():
+            began = clock()
+            printed = self._printed.copy()
+            self.evict(printed - self.needed(printed) - self.unread(), size, 0.0, began)
+
     def evict(self, digests: set[str], size: int, age_s: float, began: float) -> None:
         """Do `make_room` with these contents, unless used since `began`."""
         ranked = sorted(
             (
-                digest in self._printed,
+                digest in self._unseen,
+                digest not in self._printed,
                 digest in self._produced,
                 self.last_use(digest),
                 digest,
             )
-            for digest in digests.intersection(self.held.copy())
+            for digest in digests
+            if digest in self.held
         )
-        for is_output, _, used_at, digest in ranked:
+        for is_output, _, _, used_at, digest in ranked:
             if self._available() >= size:
                 break
             is_young = is_output and abs(time.time() - used_at) < age_s
             if not is_young and self._may_evict(digest):
-                self.drop_copy(digest, began)
+                self.drop_to_outline(digest, began)
                 self.lost_outputs += is_output and digest not in self.held
 
     def unneeded(self) -> set[str]:
@@ -545,11 +564,21 @@ class ContentStore:
             if self._is_idle(digest, unused_since):
                 self.unlink(digest)
 
+    def drop_to_outline(self, digest: str, unused_since: float) -> None:
+        """Like `drop_copy`, but a comrade keeps what --resume needs of a manifest."""
+        from node.contents.manifest import BadManifest, outline_of
+
+        if not self.is_ghosts:
+            with contextlib.suppress(BadManifest, OSError):  # It is another content.
+                self.originals.add_outline(digest, outline_of(self.path(digest)))
+        self.drop_copy(digest, unused_since)
+
     def unlink(self, digest: str) -> None:
         """Remove the stored file of a content, even if it is in use."""
         with self._lock:
             self.held.pop(digest, None)
             self._produced.discard(digest)
+            self._unseen.discard(digest)
             self._printed.discard(digest)
             self._used.pop(digest, None)
             self._unserved.pop(digest, None)

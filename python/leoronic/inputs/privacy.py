@@ -18,6 +18,7 @@ from __future__ import annotations
 import os
 import stat
 from contextlib import suppress
+from itertools import takewhile
 from typing import NamedTuple, Sequence
 
 from .credentials import Credentials, is_at_or_below
@@ -66,10 +67,16 @@ class PrivacyFilter:
         self._tops = {credentials.directory.rstrip("/")}
         homes = map(real_path, credentials.homes)
         self._exempt = {home + name for home in homes for name in OPEN_BY_CUSTOM}
+        self._ways: dict[str, list[str]] | None = None  # see `remember_folders`
+
+    def remember_folders(self) -> None:
+        """Forget the folders' modes, and from now on look at each only once."""
+        self._ways = {}
 
     def guard(self, top: str) -> None:
         """Treat the closed folders below a path like those below the directory."""
         self._tops.add(top)
+        self._ways = self._ways and {}
 
     @property
     def consent(self) -> Consent:
@@ -103,15 +110,20 @@ class PrivacyFilter:
 
     def _closed_above(self, path: str) -> list[str]:
         """Return the folders that are still closed between a path and its top."""
-        way: list[str] = []
-        for each in (path, *directories_above(path)):
-            if each in self._tops:
-                return list(filter(self._is_closed, way[1:]))
-            way.append(each)
-        return []
+        if path in self._tops:
+            return []
+        ways = {} if self._ways is None else self._ways
+        parent = path.rpartition("/")[0]
+        if parent not in ways:
+            way = list(
+                takewhile(lambda f: f not in self._tops, directories_above(path))
+            )
+            is_below_top = bool(way and way[-1])
+            ways[parent] = list(filter(self._is_closed, way)) if is_below_top else []
+        return [folder for folder in ways[parent] if folder + "/" not in self._opened]
 
     def _is_closed(self, folder: str) -> bool:
-        if folder in self._exempt or folder + "/" in self._opened:
+        if folder in self._exempt:
             return False
         try:
             return not os.lstat(folder).st_mode & ENTERED_BY_OTHERS
