@@ -199,6 +199,11 @@ def text_of(record: Record) -> str:
     return canonical(fields)
 
 
+def has_field(text: str, name: str, value: str) -> bool:
+    """Search a record's text for a field. Within a string, each quote is escaped."""
+    return f',"{name}":{canonical(value)}' in text
+
+
 class LazyText:
     """A record that `str` encodes, so that the disk's thread encodes long lists."""
 

@@ -405,6 +405,8 @@ class Backlog:
 
     def may_forget(self, key: str) -> bool:
         """Return whether no task waits for this one's success or needs its results."""
+        if not self.unfinished:
+            return True
         record = self.queue.records[key]
         for name in filter(None, (record.root, record.label)):
             if ConditionKind.AFTER.of(name) in self._awaited:

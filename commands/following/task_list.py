@@ -9,6 +9,7 @@ from __future__ import annotations
 from copy import copy
 from typing import Container, Iterable, Iterator
 
+from records.encoding import has_field
 from records.record import Record, State
 from records.table import Records
 
@@ -50,6 +51,14 @@ class TaskList:
             return held.order, held.key, held.state
         self._reader.packed = {self.keys[index]: held}
         return next(self._reader.heads())
+
+    def has_home(self, index: int, home: str) -> bool:
+        """Return whether a task's results go to a place, without unpacking it."""
+        held = self._held[index]
+        if isinstance(held, Record):
+            return held.home == home
+        self._reader.packed = {self.keys[index]: held}
+        return has_field(self._reader.text(self.keys[index]), "home", home)
 
     def states(self) -> Iterator[State]:
         """Yield the state of each task."""

@@ -8,6 +8,7 @@ from typing import Iterable, Mapping, Sequence
 from commands.inputs.input_request import ChosenInputs
 from commands.port import remote_work
 from commands.port.call import Call
+from node.contents.content_store import ContentStore
 from node.contents.manifest import DIGEST, BadManifest, Kind, read_outline
 from node.contents.references import ManifestOutline
 from node.workspace.loading import load_manifest
@@ -38,6 +39,23 @@ class History:
         self._shared_beyond: dict[Layer | None, list[str]] = {}
         small_files = set(reply.small_files)
         self._shared = [path for path in reply.shared.paths if path not in small_files]
+
+    async def load_results(self, records: Iterable[Record]) -> None:
+        """Read what some tasks produced in one step, as far as it is on this node."""
+        store = self._call.role.store
+        manifests = {record.result_manifest() for record in records}
+        digests = [d for _, d in manifests if d and d not in self._manifests]
+        small = await store.outputs(digests)
+
+        def load() -> dict[str, tuple[Versions | None, list[str]]]:
+            sources = ((d, small.get(d) or _local(store.contents, d)) for d in digests)
+            return {digest: _load(source) for digest, source in sources}
+
+        for digest, (versions, replaced) in (await self._call.in_thread(load)).items():
+            if versions is not None:
+                self._manifests[digest] = versions
+            if replaced:
+                self._replaced[digest] = replaced
 
     async def results(self, record: Record) -> Versions | None:
         """Return what a task produced, or None if that is no longer stored."""
@@ -123,6 +141,12 @@ class History:
             if replaced and not is_file:
                 self._replaced[digest] = replaced
         return self._manifests[digest]
+
+
+def _local(contents: ContentStore, digest: str) -> str | ManifestOutline | None:
+    with suppress(OSError):
+        return contents.originals.outline(digest) or contents.path(digest)
+    return None
 
 
 def _load(

@@ -255,21 +255,26 @@ def changed_outside(site: WorkSite, request: Json) -> Json:
 
     Each add comes with whether its tasks have ended, and the latest is first. The
     job's `own` files are left out, and so is the removal of those that it has
-    `written`. The spellings with too many files follow.
+    `written`. The spellings with too many files follow. One that is not `common` to all
+    tasks counts only for the adds that have noted it, if any have.
     """
-    spellings, adds, own, written = request
+    spellings, common, adds, own, written = request
     ignored = set(own)
     looks = _Looks(site.state)
     changes = []
     now = {spelling: looks.at(spelling) for spelling in spellings}
     by_jobs: set[str] = set()  # the paths that this add or a later one may have changed
-    for listed_us, has_ended in adds:
-        first, _ = _noted(site.state, f"add {listed_us}")
+    firsts = [_noted(site.state, f"add {listed_us}")[0] for listed_us, _ in adds]
+    for_all = [*common, *sorted(set(now).difference(common, *firsts))]
+    for (listed_us, has_ended), first in zip(adds, firsts):
         if has_ended:
             _note(site.state, f"end {listed_us}", first)
         final, ended_ns = _noted(site.state, f"end {listed_us}")
         found: dict[str, list[OutsideChange]] = {}
-        for spelling, files in now.items():
+        for spelling in dict.fromkeys([*first, *for_all]) if first else now:
+            files = now.get(spelling)
+            if files is None:
+                continue
             for path, fate in _changes(first.get(spelling), files, listed_us):
                 real = os.path.realpath(path) if ignored or written else path
                 if real in ignored or (fate is ChangeKind.REMOVED and real in written):

@@ -22,7 +22,8 @@ LOOK_S = 0.5  # at a disk that is away
 def portions_of(request: InputRequest) -> Iterator[range]:
     """Yield the indexes of the rows of each portion."""
     total = len(request.rows)
-    is_split = request.may_split and total > WHOLE_ROWS_MAX and not request.other_values
+    is_whole = total <= WHOLE_ROWS_MAX or request.other_values or request.is_dry_run
+    is_split = request.may_split and not is_whole
     size = FIRST_ROWS if is_split else total
     start = 0
     while start + size < total:

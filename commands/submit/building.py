@@ -340,19 +340,19 @@ async def build(
     model = NewTask("", needs, home=home)
     own = None if shell is None else _submitter_from_options(call, options, needs)
     builder = Builder(call, values, reading, model, recipe, own)
+    sent = {*variables, *(shell.variables if shell and shell.sends_variables else ())}
+    rest = None
     try:
-        sent = set(variables)
-        sent.update(shell.variables if shell and shell.sends_variables else ())
         tasks = await builder.first_tasks(_home_in(shell))
         await warn_of_unsent(call, values.command, sent, reading.reply.variables_read)
-    except BaseException:
-        builder.close()
-        raise
+        rest = builder if builder.remaining else None
+    finally:
+        if rest is None:
+            builder.close()
     ways = machine_check.ways_of(call.core, tasks[0].needs) if tasks else {}
     reply = report.as_seen(reading.reply, ways, keeps_withheld=request.is_dry_run)
     size = given.file.size if given.file else 0
     text = report.summary(reply, size, "would send" if request.is_dry_run else "sends")
-    rest = builder if builder.remaining else None
     is_listed = builder.is_listed
     return BuiltTasks(tasks, reading.reply, reply, text, shell, rest, is_listed, size)
 

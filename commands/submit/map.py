@@ -61,18 +61,20 @@ async def map_(call: Call) -> int:
     if "--dry-run" not in options:
         await prepare_to_continue(call, earlier.tasks, sweep.command, sweep.rows)
     sweep, built, continuation = await _build(call, options, sweep, earlier)
-    continuation, label = await _choose_job(call, options, sweep, continuation, prefix)
-    del earlier, sweep
-    rows = [row for row in range(len(built.tasks)) if row not in continuation.reused]
-    if rows:
-        await announce(call, built)
-        pipepart.announce_pieces(call, built.tasks)
-    if "--dry-run" in options:
-        await print_dry_run(call, built, rows)
-        return 0
-    del rows
-    is_leaving = any(each in options for each in ("--notify", "--no-wait", "--at"))
     try:
+        continuation, label = await _choose_job(
+            call, options, sweep, continuation, prefix
+        )
+        del earlier, sweep
+        rows = [r for r in range(len(built.tasks)) if r not in continuation.reused]
+        if rows:
+            await announce(call, built)
+            pipepart.announce_pieces(call, built.tasks)
+        if "--dry-run" in options:
+            await print_dry_run(call, built, rows)
+            return 0
+        del rows
+        is_leaving = any(each in options for each in ("--notify", "--no-wait", "--at"))
         with resuming.attending(call), _staying(call, label, not is_leaving):
             return await _run_job(
                 call, options, built, continuation, label, notification

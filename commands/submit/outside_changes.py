@@ -96,11 +96,11 @@ class OutsideChanges:
         adds = sorted(self._has_ended.items(), reverse=True)
         self._spans.sort()
         self._ends = [0.0, *accumulate((end for _, end in self._spans), max)]
+        common = self._spellings._replace(by_row=()).distinct()
+        own_files = [*delivered, *self.created, *logs]
+        request = self._distinct, common, adds, own_files, self.written
         answers, self._unchecked = await remote_work.run_on(
-            call,
-            call.ghost,
-            changed_outside,
-            [self._distinct, adds, [*delivered, *self.created, *logs], self.written],
+            call, call.ghost, changed_outside, request
         )
         for (add, _), answer in zip(adds, answers):
             self._changes[add] = {

@@ -14,6 +14,7 @@ import glob
 import os
 from collections import defaultdict, deque
 from contextlib import contextmanager
+from hashlib import sha256
 from typing import Collection, Iterator, Mapping, Sequence
 
 from commands.adding import enqueue
@@ -44,6 +45,8 @@ from records.record import (
 )
 from records.submitter import Submitter
 from records.ways import Way, way_of
+
+READ_TOGETHER = 100  # tasks, whose results are read in one step
 
 _attending: set[Call] = set()  # the maps whose callers are still there
 
@@ -96,10 +99,11 @@ async def earlier_tasks(
             if not uncollected.is_uncollected(call, label):
                 continue
             ended.add(label)
+        newest = lookup.newest_tries(call, queue.labels.get(label, ()))
         tasks = lookup.listing(call)
-        for record in lookup.newest_tries(call, queue.labels.get(label, ())):
-            if record.home == home:
-                tasks.append(record)
+        for index in range(len(newest)):
+            if newest.has_home(index, home):
+                tasks.add_from(newest, [index])
             await call.checkpoint()
         states = set(tasks.states())
         was_stopped = State.DELETED in states and states.isdisjoint(UNFINISHED)
@@ -146,14 +150,18 @@ async def continue_from(
     earlier, outdated = await _without_other_cuts(call, candidates.tasks, values)
     comparison = _Comparison(call, earlier, built, values)
     lines = _Lines()
-    for number, record in enumerate(earlier):
-        lines.add(record)
-        await comparison.note(record, number)
-        await call.checkpoint()
+    for start in range(0, len(earlier), READ_TOGETHER):
+        numbers = range(start, min(start + READ_TOGETHER, len(earlier)))
+        records = [earlier[number] for number in numbers]
+        await comparison.history.load_results(records)
+        for number, record in zip(numbers, records):
+            lines.add(record)
+            await comparison.note(record, number)
+            await call.checkpoint()
     await comparison.look()
     matches = []
     for task in built.tasks:
-        matches.append(lines.take(task, earlier))
+        matches.append(lines.take(task))
         await call.checkpoint()
     stale = await comparison.without_conversions(candidates.ended_jobs, matches)
     await comparison.note_matches(matches)
@@ -195,7 +203,9 @@ class _Rows:
         self.repeated: list[str] = []
         self.jobs: set[str] = set()
         self.protected: set[int] = set()  # the rows with converted files
-        self.results: dict[int, list[str]] = {}  # by row: the files that it has left
+        self.results: dict[
+            int, Sequence[str]
+        ] = {}  # by row: the files that it has left
         self.remade: dict[str, None] = {}
         self.missing: dict[str, None] = {}
         self.irreplaceable: dict[str, None] = {}
@@ -221,9 +231,7 @@ class _Rows:
         if change is None:
             self.reused[row] = index
             is_done = record.state is State.DONE
-            paths = (
-                await results_of(self._comparison.history, record) if is_done else []
-            )
+            paths = await self._comparison.left_by(index, record) if is_done else ()
             if reasons.detail(record).get("out", NO_CONTENT).size > SMALL_BYTES:
                 self._large_outputs.append(row)
             if paths:
@@ -328,34 +336,31 @@ async def warn_of_regrouping(call: Call, earlier: TaskList, values: Values) -> N
         await call.checkpoint()
 
 
-def _line_of(task: Record | NewTask) -> tuple[str, str]:
-    return task.command, task.value
+def _line_of(task: Record | NewTask) -> bytes:
+    line = f"{task.command}\0{task.value}".encode("utf-8", "surrogatepass")
+    return sha256(line).digest()[:16]
 
 
 class _Lines:
     """Numbers tasks, and finds them again by a hash of their command and value."""
 
     def __init__(self) -> None:
-        self._first: dict[int, int] = {}
-        self._others: dict[int, deque[int]] = defaultdict(deque)
+        self._first: dict[bytes, int] = {}
+        self._others: dict[bytes, deque[int]] = defaultdict(deque)
         self._count = 0
 
     def add(self, record: Record) -> None:
-        line = hash(_line_of(record))
+        line = _line_of(record)
         if self._first.setdefault(line, self._count) != self._count:
             self._others[line].append(self._count)
         self._count += 1
 
-    def take(self, task: NewTask, earlier: TaskList) -> int | None:
+    def take(self, task: NewTask) -> int | None:
         """Return the first number for a task's line that has not been taken yet."""
-        line = hash(_line_of(task))
+        line = _line_of(task)
         if line in self._first:
-            index = self._first.pop(line)
-        elif self._others.get(line):
-            index = self._others[line].popleft()
-        else:
-            return None
-        return index if _line_of(earlier[index]) == _line_of(task) else None
+            return self._first.pop(line)
+        return self._others[line].popleft() if self._others.get(line) else None
 
 
 async def new_tasks(
@@ -390,6 +395,7 @@ class _Comparison:
         self._sources = set(values.sources)
         self._values = {os.path.normpath(v) for row in values.rows for v in row}
         self._produced: dict[str, list[str]] = defaultdict(list)  # versions, by path
+        self._left: dict[int, Sequence[str]] = {}  # by the index of a delivered task
         self._results: set[str] = set()  # of the tasks that match rows
         self._fetched: dict[str, set[str]] = {}  # by job: files that have changed since
         self._logs = set(built.reply.logs)  # of this map, and of the earlier ones
@@ -408,6 +414,17 @@ class _Comparison:
         await self.replaced.note(record, index)
         for path, version in (await self.history.results(record) or {}).items():
             self._produced[path].append(version)
+        if (
+            record.state is State.DONE
+            and record.key not in self._call.core.deliveries.away
+        ):
+            self._left[index] = tuple(await results_of(self.history, record))
+
+    async def left_by(self, index: int, record: Record | None = None) -> Sequence[str]:
+        """Return the files that an earlier task has left at home."""
+        if index in self._left:
+            return self._left[index]
+        return await results_of(self.history, record or self._earlier[index])
 
     async def look(self) -> None:
         """After the last `note`, ask the caller's machine what has changed."""
@@ -431,9 +448,7 @@ class _Comparison:
         has_any = self._produced or self.outside.created or self.outside.written
         for index in matches if has_any else ():
             if index is not None:
-                self._results.update(
-                    await results_of(self.history, self._earlier[index])
-                )
+                self._results.update(await self.left_by(index))
             await self._call.checkpoint()
 
     def _unnamed_logs(self) -> set[str]:

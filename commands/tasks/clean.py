@@ -41,7 +41,7 @@ async def clean(call: Call) -> int:
     is_all = words in ([], ["all"])
     by_id: set[str] = set()
     if is_all:
-        heads = core.queue.records.heads()
+        heads = sorted(core.queue.records.heads())
         keys = [key for _, key, state in heads if state not in UNFINISHED]
     else:
         keys, by_id = _all_tries(core, await matches(call, words, problems))
@@ -61,7 +61,7 @@ async def clean(call: Call) -> int:
         if objection:
             problems.append(f"{title(record)} was kept, because {objection}")
         else:
-            core.queue.purge([key])
+            core.queue.purge([key], [record])
     problems += not_durable(await call.sync())
     for ghost in list(core.ghosts.values()):  # A ghost may be slow to answer.
         spawn(sweep(call.control, ghost.writer))

@@ -38,7 +38,7 @@ def test_equal_versions_are_stored_once_and_a_large_folder_is_reported(
     (data / "a").write_text("new")
     # The second add has no notes, like one of version 1.4, and is older than the files.
     adds = [(now_us, True), (1, True)]
-    changes, unchecked = changed_outside(site, [[str(data)], adds, [], {}])
+    changes, unchecked = changed_outside(site, [[str(data)], [], adds, [], {}])
     noted, unnoted = (each[str(data)] for each in changes)
     assert [change[:2] for change in noted] == [(f"{data}/a", ChangeKind.REWRITTEN)]
     assert (len(unnoted), unchecked) == (2, [str(data)])
