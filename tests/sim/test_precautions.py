@@ -2,6 +2,7 @@
 
 import pytest
 
+from cluster.scheduling.precautions import ATTENDED_S
 from records.record import State
 from tests.sim.contents import RATE
 from tests.sim.homes import Home
@@ -114,3 +115,17 @@ def test_a_trace_has_a_budget_until_the_user_may_be_leaving(event):
         world.offer("a", draining=True)
     world.run(10)
     assert max(budgets(world)) == float("inf")
+
+
+def test_a_library_gets_spare_copies_only_when_its_user_may_be_leaving():
+    world = Home(**HELPERS)
+    laptop = world.node("a")
+    laptop.attended.append("job")
+    size = 10 * MB
+    submit(world, world.tasks(int(1.5 * ATTENDED_S * RATE / size), "20 0", size))
+    world.run(60)
+    used = size * sum(map(begun(world).count, HELPERS))
+    assert sum(received(world).values()) * MB < used + 3 * len(HELPERS) * size
+    laptop.attended.clear()
+    world.run(30)
+    assert sum(received(world).values()) * MB > used + 20 * RATE

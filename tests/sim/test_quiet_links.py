@@ -57,3 +57,17 @@ def test_answers_wait_for_other_frames_only_while_tasks_do():
     assert world.until(lambda: is_over(world), 100, 0.01)
     world.run(0.2)
     assert not any(box.flying for box in boxes)
+
+
+def test_a_slow_comrade_works_while_it_catches_up_and_holds_up_nobody():
+    world = Home(programs=0, b=1, c=1, d=1)
+    for other in "abc":
+        world.slow_way(other + "d", 0.3)
+    count = 1000
+    tasks = [task._replace(value="x" * 3000) for task in world.tasks(count, "1 0")]
+    submit(world, tasks)
+    assert world.until(lambda: begun(world).count("d") >= 2, 30)
+    known = {name: len(world.node(name).queue.records) for name in "bcd"}
+    assert known["b"] == known["c"] == count > known["d"]
+    assert min(map(begun(world).count, "abc")) >= 2
+    assert world.until(lambda: len(world.node("d").queue.records) == count, 60)

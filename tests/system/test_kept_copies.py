@@ -174,3 +174,18 @@ def test_a_limit_that_the_user_sets_holds_beyond_a_twentieth_of_the_disk():
         node.start()
         code, _, err = node.sh(script)
         assert code == 0, err
+
+
+@pytest.mark.slow
+def test_printed_outputs_make_room_for_the_users_file():
+    """The input, the result and all outputs would take 108 of 96 MiB."""
+    script = """mkdir ../disk/work; cd ../disk/work; seq 9999999 | head -c 36M >big
+        leoronic_map --name job --pipepart big --block 2M cat >out && cmp big out"""
+    with on_small_disk("home") as (node, _):
+        node.stop()
+        node.env.update(LEORONIC_COPY_LIMIT="1G", LEORONIC_CORES="1")
+        node.start()
+        code, _, err = node.sh(script)
+        assert code == 0, err
+        code, _, err = node.sh("leoronic_get_output job >/dev/null")
+        assert code == 1 and b"dropped to free disk space" in err, err
