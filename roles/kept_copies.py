@@ -25,7 +25,8 @@ from node.store import Store
 from records.digests import is_in_place
 
 REST_S, REST_FACTOR = 0.3, 20  # between looks, which may take a twentieth of the time
-BUSY_S = 3.0  # ... plus this while tasks wait
+BUSY_S, BUSY_FACTOR = 3.0, 200  # the same while tasks wait (D24)
+BUSY_S_MAX = 20.0
 AGAIN_S_MAX = 300.0  # The pause before a look without any news doubles up to this.
 ADDING_S = 600.0  # after storing its inputs, an add has made its records by then
 ANSWER_S = 20.0
@@ -43,7 +44,8 @@ class KeptCopies:
         self._contents = store.contents
         self._seen = core.queue.version, 0
         self._is_busy = False
-        self._rest_s = self._again_s = REST_S
+        self._again_s = REST_S
+        self._look_s = 0.0  # how long the last look took, up to 1 s
         self._at_start = set(store.contents.held)
         self._older: set[str] | None = None  # those of them from an earlier release
         self._chunks = 0, 0  # the time of the folder of chunks, and their size
@@ -56,7 +58,12 @@ class KeptCopies:
         if state != self._seen and self._contents.held and not self._is_busy:
             self._seen = state
             self._again_s = REST_S
-            self._look_in(self._rest_s + BUSY_S * self._core.are_tasks_waiting)
+            if self._core.are_tasks_waiting:
+                self._look_in(
+                    REST_S + BUSY_S + min(BUSY_FACTOR * self._look_s, BUSY_S_MAX)
+                )
+            else:
+                self._look_in(REST_S + REST_FACTOR * self._look_s)
 
     def _look_in(self, seconds: float) -> None:
         timers = self._loop.timers
@@ -85,7 +92,7 @@ class KeptCopies:
             return
         asked_at = self._loop.clock()
         surplus = await self._surplus_among(digests)
-        self._rest_s = REST_S + REST_FACTOR * min(self._loop.clock() - asked_at, 1.0)
+        self._look_s = min(self._loop.clock() - asked_at, 1.0)
         fresh = {digest for digest in surplus if contents.is_fresh(digest, ADDING_S)}
         counts_chunks &= not self._core.executor.mine
         await self._loop.in_thread(self._remove, surplus - fresh, counts_chunks, began)
