@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Callable, Sequence
 
-from records.record import NO_CONTENT, UNFINISHED, Content, Record, State
+from records.record import NO_CONTENT, UNFINISHED, Content, Phase, Record, State
 from taskqueue import Queue
 
 
@@ -80,7 +80,11 @@ class Readers:
         return {content.digest for outputs in by_task for content in outputs}
 
     def need_a_worker(self) -> bool:
-        """Return whether a command cannot print until a waiting task is started."""
+        """Return whether a command cannot print until some task is started."""
         firsts = (next(iter(reader.unread), "") for reader in self.active)
         records = filter(None, map(self._queue.records.live.get, firsts))
-        return any(record.state is State.WAITING for record in records)
+        return any(
+            record.state is State.WAITING
+            or any(run.phase is Phase.GRANTED for run in record.runs.values())
+            for record in records
+        )

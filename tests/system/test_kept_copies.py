@@ -177,7 +177,7 @@ def test_a_limit_that_the_user_sets_holds_beyond_a_twentieth_of_the_disk():
 
 
 @pytest.mark.slow
-def test_printed_outputs_make_room_for_the_users_file():
+def test_a_map_that_copies_a_file_ends_on_a_disk_with_room_for_only_that():
     """The input, the result and all outputs would take 108 of 96 MiB."""
     script = """mkdir ../disk/work; cd ../disk/work; seq 9999999 | head -c 36M >big
         leoronic_map --name job --pipepart big --block 2M cat >out && cmp big out"""
