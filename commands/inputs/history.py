@@ -45,7 +45,8 @@ class History:
         store = self._call.role.store
         manifests = {record.result_manifest() for record in records}
         digests = [d for _, d in manifests if d and d not in self._manifests]
-        small = await store.outputs(digests)
+        outlined = store.contents.originals.sizes
+        small = await store.outputs([d for d in digests if d not in outlined])
 
         def load() -> dict[str, tuple[Versions | None, list[str]]]:
             sources = ((d, small.get(d) or _local(store.contents, d)) for d in digests)
