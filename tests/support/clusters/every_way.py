@@ -175,7 +175,8 @@ class SharedCluster:
     def get(self, way, program, settings):
         if self._kind != (way, program, settings):
             self.close()
-            if way is Way.PLAIN and os.geteuid() != 0 and not settings:
+            is_usual = program == CHECKOUT and not settings
+            if way is Way.PLAIN and os.geteuid() != 0 and is_usual:
                 starting = distant_cluster(self._folders, 101)
             else:
                 starting = user_cluster(way, program, settings)
