@@ -307,9 +307,10 @@ class ViewWay:
                 report = await session.report_end(has_succeeded)
         except OSError:
             unanswered = session.void_by_silence()
-        voids = [
-            (self._recorder.void if run.is_last else None) or unanswered for run in runs
-        ]
+        noted = self._recorder.void
+        if noted and noted.kind is Lack.NO_VIEW and unanswered:
+            noted = None  # No view can be mounted from a server that is dying.
+        voids = [(noted if run.is_last else None) or unanswered for run in runs]
 
         def capture_all() -> list[CollectedRun]:
             return list(map(self._capture, runs, voids))

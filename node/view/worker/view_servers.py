@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING, Callable
 from node.config.node_settings import Settings
 from node.futures import LoopFuture
 from node.loop import Loop
-from node.view.worker.view_process import ViewProcess
+from node.view.worker.view_process import ENDED, ViewProcess
 
 if TYPE_CHECKING:
     from node.view.server_messages import ServerEvent
 
 EXIT_S = 3.0  # for a server to clean up when its node stops
+TRIALS_MAX = 3
 
 
 class ViewServers:
@@ -30,6 +31,7 @@ class ViewServers:
         self._loop = loop
         self._config = config
         self._started: list[ViewProcess] = []
+        self._is_stopped = False
         # The trial needs the working directory's file system. Users and their tasks
         # read that directory, so the state directory is the better place.
         self.tries_in_directory = not _on_one_file_system(config.home, config.directory)
@@ -50,6 +52,15 @@ class ViewServers:
 
     async def try_mounting(self) -> None:
         """Have a server mount once, and resolve `obstacle`."""
+        for _ in range(TRIALS_MAX):
+            obstacle = await self._trial()
+            if obstacle != ENDED or self._is_stopped:  # It was not merely killed.
+                break
+        if obstacle:
+            self.on_failed(obstacle)
+        self.obstacle.resolve(obstacle)
+
+    async def _trial(self) -> str:
         config = self._config
         place = config.directory if self.tries_in_directory else f"{config.home}/views"
         scratch = f"{place}/.leoronic-trial-{os.urandom(4).hex()}"
@@ -60,10 +71,8 @@ class ViewServers:
             obstacle = await server.ready
             server.close()
         except OSError:
-            obstacle = "it lacks the space or the processes for a trial"
-        if obstacle:
-            self.on_failed(obstacle)
-        self.obstacle.resolve(obstacle)
+            return "it lacks the space or the processes for a trial"
+        return obstacle
 
     def stop(self) -> None:
         """End them all, and block until they have exited.
@@ -71,6 +80,7 @@ class ViewServers:
         A server writes bytecode and mount points, and whoever has stopped the node may
         remove its folders next.
         """
+        self._is_stopped = True
         self.on_failed = lambda obstacle: None
         for server in self._started:
             server.close()

@@ -20,10 +20,30 @@ def remove_tree(path, remove=remove_tree):
     time.sleep(2)
     remove(path)
 """
+KILLED_ONCE = """
+if not os.path.islink({0!r}):
+    os.symlink("once", {0!r})
+    os.kill(os.getpid(), 9)
+"""
+# A killed process loses its mounts some time before its socket is closed.
+DIES_SLOWLY = """
+def answer_and_die(self, job, request_id, answer=ViewServer._answer_begin):
+    answer(self, job, request_id)
+    if not os.path.islink({0!r}):
+        os.symlink("once", {0!r})
+        if os.fork():
+            os._exit(0)
+        time.sleep(0.5)
+        self._node.sendall(self._unsent)
+        time.sleep(2)
+        os._exit(0)
+import time
+ViewServer._answer_begin = answer_and_die
+"""
 
 
 def program_with(delay, tmp_path):
-    """Return a program whose trial is delayed, and a link that appears meanwhile."""
+    """Return a program whose server is changed, and a link that it then makes."""
     if abilities.first_obstacle(True):
         pytest.skip("this machine cannot mount views")
     program, began = copy_program(tmp_path / "program"), tmp_path / "began"
@@ -58,3 +78,15 @@ def test_no_task_sees_a_trial_that_needs_the_working_directory(tmp_path):
             until("the trial has begun", began.is_symlink)
             assert began.resolve().parent == node.directory
             assert node.run("ls -A; echo end") == b"end\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", [KILLED_ONCE, DIES_SLOWLY], ids=["trial", "run"])
+def test_a_server_that_dies_is_no_reason_to_do_without_views(tmp_path, fault):
+    program, died = program_with(fault, tmp_path)
+    with Member(program=program) as node:
+        work = node.top / "work"
+        work.mkdir()
+        code, out, err = node.sh("leoronic_run 'echo $LEORONIC_VIEW_ROOT'", cwd=work)
+        assert died.is_symlink()
+        assert code == 0 and out.startswith(b"/proc/"), err
