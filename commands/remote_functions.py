@@ -60,7 +60,7 @@ async def _serve(role: Role, stream: Stream, job: str) -> None:
         survey.installed_programs,
         versions_in_place.absent_paths,
         versions_in_place.first_changed,
-        versions_in_place.has_version,
+        versions_in_place.have_versions,
     ]
     function = {each.__name__: each for each in functions}[job]
     request = await stream.read_all()
@@ -68,13 +68,14 @@ async def _serve(role: Role, stream: Stream, job: str) -> None:
 
 
 async def _serve_long(role: Role, stream: Stream, job: str) -> None:
-    from commands.inputs import choosing, file_pieces
+    from commands.inputs import choosing, file_pieces, looking
     from commands.pool import staged_inputs
     from commands.port import remote_work
 
     generators = (
         choosing.choose_in_batches,
         file_pieces.cut_file,
+        looking.look_at_inputs,
         staged_inputs.store_staged,
     )
     function = {each.__name__: each for each in generators}[job]

@@ -43,7 +43,8 @@ def text_to(most: int, least: int = 0) -> Parser[str]:
 
     def parse(value: object) -> str:
         if isinstance(value, str) and "\0" not in value:
-            if least <= len(value.encode("utf-8", "replace")) <= most:
+            size = len(value if value.isascii() else value.encode("utf-8", "replace"))
+            if least <= size <= most:
                 return value
         raise ValueError(f"not a string of {least} to {most} bytes")
 
@@ -66,7 +67,9 @@ def many(parse_item: Parser[T], most: int) -> Parser[tuple[T, ...]]:
     """Make a parser for lists of at most `most` items."""
 
     def parse(value: object) -> tuple[T, ...]:
-        items = sequence(value)
+        items = value if type(value) is list else sequence(value)
+        if not items:
+            return ()
         if len(items) > most:
             raise ValueError(f"more than {most} items")
         return tuple(map(parse_item, items))
@@ -83,6 +86,8 @@ def flag(value: object) -> bool:
 
 def real(value: object) -> float:
     """Parse a finite number."""
+    if type(value) is float and 0 < value <= REAL_MAX:
+        return value
     if isinstance(value, (int, float)) and not isinstance(value, bool):
         if -REAL_MAX <= value <= REAL_MAX:
             return value + 0.0  # -0.0 becomes 0.0, so equal numbers encode equally

@@ -46,6 +46,7 @@ RUNS_MAX = 1000  # of one task; far more than retries and losses can produce
 GIVEN_UP_BYTES_MAX = 300
 WORDS_CHARS = 500  # of a message in a record; a longer one is cut
 
+_read_at = json.JSONDecoder().raw_decode
 parse_writer = matching(WRITER)
 _key = matching(KEY)
 _run_key = matching(RUN_KEY)
@@ -199,9 +200,10 @@ def text_of(record: Record) -> str:
     return canonical(fields)
 
 
-def has_field(text: str, name: str, value: str) -> bool:
+def string_field(text: str, name: str) -> str:
     """Search a record's text for a field. Within a string, each quote is escaped."""
-    return f',"{name}":{canonical(value)}' in text
+    start = text.find(f'"{name}":"')
+    return "" if start < 0 else string(_read_at(text, start + len(name) + 3)[0])
 
 
 class LazyText:

@@ -48,6 +48,8 @@ from records.targets import TARGETS_MAX, OutsideTarget, Sharing
 # The names of the inputs that describe the caller's machine. They do not become files
 # in the task's directory.
 PROFILE_NAMES = (CATALOG_NAME, VARIABLES_NAME, DIRECTORY_NAME)
+MANIFEST_NAME = "(inputs)"  # stands in `Needs.files` where a file's name would
+_JOB_FILES = MANIFEST_NAME, *PROFILE_NAMES  # Many tasks have the same.
 
 
 class File(NamedTuple):
@@ -266,6 +268,8 @@ parse_path = text_to(PATH_BYTES_MAX)
 _file_name = text_to(PATH_BYTES_MAX, 1)
 _condition_text = text_to(CONDITION_BYTES_MAX)
 _long_texts = many(text_to(COMMAND_BYTES_MAX), 10000)
+_paths = many(parse_path, 10000)
+_digests = many(DIGEST, FILES_MAX)
 shared = lru_cache(maxsize=256)  # makes many equal values share one object
 NEEDS_CACHED = 64  # Each call has its own, which take a few KiB.
 
@@ -276,7 +280,7 @@ def parse_optional_digest(value: object) -> str:
 
 def parse_file(value: object) -> File:
     name, digest, size, mode = sequence(value)
-    parse = _job_file if name in PROFILE_NAMES else _new_file
+    parse = _job_file if name in _JOB_FILES else _new_file
     return parse(name, digest, size, mode)
 
 
@@ -289,13 +293,16 @@ _job_file = lru_cache(maxsize=256, typed=True)(_new_file)  # shared by a job's t
 
 def _layer(value: object) -> Layer:
     manifest, only = sequence(value)
-    return Layer(DIGEST(manifest), many(parse_path, 10000)(only))
+    return Layer(DIGEST(manifest), _paths(only))
+
+
+_layers = many(_layer, 10000)
 
 
 def _workspace(value: object) -> Workspace:
     layers, stdin, env, named, withheld, mirror, recipe, umask = sequence(value)
     return Workspace(
-        layers=many(_layer, 10000)(layers),
+        layers=_layers(layers),
         stdin=parse_optional_digest(stdin),
         env=_long_texts(env),
         named=_long_texts(named),
@@ -321,8 +328,7 @@ def _start_time(value: object) -> StartTime:
 
 def _large_data(value: object) -> LargeData:
     is_large, divisible, unlisted_bytes = sequence(value)
-    digests = many(DIGEST, FILES_MAX)(divisible)
-    return LargeData(flag(is_large), digests, NUMBER(unlisted_bytes))
+    return LargeData(flag(is_large), _digests(divisible), NUMBER(unlisted_bytes))
 
 
 def _target(value: object) -> OutsideTarget:
@@ -373,7 +379,7 @@ def _checked_submitter(submitter: Submitter) -> Submitter:
 @lru_cache(maxsize=NEEDS_CACHED)
 def checked_needs(needs: Needs) -> Needs:
     """Return needs as a peer would read them; ValueError if they exceed a limit."""
-    values: dict[str, object] = dict(zip(_NEEDS_IN_ORDER, NO_NEEDS))
+    values = _USUAL_NEEDS.copy()
     values.update(_unusual(_NEEDS_IN_ORDER, needs._replace(submitter=None), NO_NEEDS))
     values["by"] = needs.submitter and _checked_submitter(needs.submitter)
     return Needs._make(values.values())
@@ -413,10 +419,36 @@ def _unusual(
 @lru_cache(maxsize=NEEDS_CACHED)
 def decode_needs(text: object) -> Needs:
     """Read what `encode_needs` wrote; equal texts give the same object."""
-    values: dict[str, object] = dict(zip(_NEEDS_IN_ORDER, NO_NEEDS))
-    for name, value in mapping(json.loads(string(text))).items():
+    values = _USUAL_NEEDS.copy()
+    values["by"], rest = _submitters.split(string(text))
+    for name, value in mapping(json.loads(rest)).items():
         values[name] = _NEEDS_IN_ORDER[name](value)
     return Needs._make(values.values())
+
+
+class _SubmitterReader:
+    """Reads the start of the needs' text, which the tasks of one add have in common."""
+
+    def __init__(self) -> None:
+        self._latest: tuple[str, Submitter | None] = "{", None
+
+    def split(self, text: str) -> tuple[Submitter | None, str]:
+        """Return the submitter if the text begins with one, and the other fields."""
+        start, submitter = self._latest
+        if submitter is None or not text.startswith(start):
+            if not text.startswith(_SUBMITTER_FIELD):
+                return None, text
+            end = json.JSONDecoder().raw_decode(text, len(_SUBMITTER_FIELD))[1]
+            if not text.startswith(',"', end):
+                return None, text
+            submitter = _decode_submitter(text[len(_SUBMITTER_FIELD) : end])
+            start = text[: end + 2]
+            self._latest = start, submitter
+        return submitter, '{"' + text[len(start) :]
+
+
+_SUBMITTER_FIELD = '{"by":'
+_submitters = _SubmitterReader()
 
 
 NEEDS: dict[str, tuple[str, Parser[object]]] = {  # field of Needs -> JSON name, parser
@@ -446,6 +478,7 @@ NEEDS: dict[str, tuple[str, Parser[object]]] = {  # field of Needs -> JSON name,
     "disks": ("disks", parse_disks),
 }
 _NEEDS_IN_ORDER = dict(NEEDS[field] for field in Needs._fields)
+_USUAL_NEEDS: dict[str, object] = dict(zip(_NEEDS_IN_ORDER, NO_NEEDS))
 SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submitter
     "id": text_to(1000),
     "os": text_to(1000),

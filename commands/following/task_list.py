@@ -9,7 +9,8 @@ from __future__ import annotations
 from copy import copy
 from typing import Container, Iterable, Iterator
 
-from records.encoding import has_field
+from records.encoding import string_field
+from records.folding import FoldedRecord
 from records.record import Record, State
 from records.table import Records
 
@@ -57,8 +58,19 @@ class TaskList:
         held = self._held[index]
         if isinstance(held, Record):
             return held.home == home
-        self._reader.packed = {self.keys[index]: held}
-        return has_field(self._reader.text(self.keys[index]), "home", home)
+        return string_field(self._text(index, held), "home") == home
+
+    def line(self, index: int) -> tuple[str, str]:
+        """Return a task's command and value, without unpacking it."""
+        held = self._held[index]
+        if isinstance(held, Record) and not isinstance(held, FoldedRecord):
+            return held.command, held.value
+        text = held.text if isinstance(held, Record) else self._text(index, held)
+        return string_field(text, "c"), string_field(text, "val")
+
+    def _text(self, index: int, packed: bytes) -> str:
+        self._reader.packed = {self.keys[index]: packed}
+        return self._reader.text(self.keys[index])
 
     def states(self) -> Iterator[State]:
         """Yield the state of each task."""

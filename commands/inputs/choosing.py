@@ -11,45 +11,35 @@ own, as if it had been added later. The files that all tasks share are read only
 from __future__ import annotations
 
 import os
-import re
 import time
 from contextlib import suppress
 from functools import partial
 from typing import Generator, Iterator, Mapping, Sequence, cast
 
 from commands.bash import compilers
-from commands.inputs import local_ties, own_logs, slurm_scripts, unkept_status
+from commands.inputs import own_logs
 from commands.inputs.copy_plan import CopyPlan
-from commands.inputs.directory_listing import with_index
 from commands.inputs.file_plan import FilePlan
 from commands.inputs.input_request import (
-    UNLISTED,
     UNSENDABLE,
     ChosenInputs,
     InputPart,
     InputRequest,
 )
 from commands.inputs.job_disks import disks_of_directory
-from commands.inputs.outside_versions import SpelledPaths, note_versions
+from commands.inputs.outside_versions import SpelledPaths
 from commands.inputs.portions import portions_of, with_disks
+from commands.inputs.surveying import ROWS_TRIED, survey_of
 from commands.port.remote_work import Json, SiteUnreachable, WorkSite
 from commands.port.wording import quoted
-from commands.software import code_variables
-from commands.software.searches import once_per_text
-from commands.software.survey import Shell, Survey, Surveyor
+from commands.software.survey import Shell
 from leoronic.inputs.file_choice import Omission, Reason
-from leoronic.inputs.file_status import has_exact_times, is_touched_since
+from leoronic.inputs.file_status import is_touched_since
 from leoronic.inputs.tree import Outside, Tree, view_root
-from node.software.probing import ENVIRONMENT_MARKS, find_program
-from node.view.caller.indexing import VIEWLESS_ENTRIES_MAX
+from node.software.probing import find_program
 from node.workspace.snapshot import Inputs
 from records.compat import NamedTuple
 from records.noted_disks import Disks
-
-ROWS_TRIED = 20  # rows searched for servers' addresses; the others are probably alike
-# A compiler's index has at most this many entries. Listing so few costs less than
-# answering a view's requests for them.
-LEAN_ENTRIES_MAX = 200
 
 
 def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
@@ -60,13 +50,9 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
     """
     request = InputRequest(*fields)
     chosen_at = time.time()
-    try:
-        tree = Tree(request.directory, site.is_protected)
-    except OSError as error:
-        message = f"cannot read {quoted(request.directory)}: {error.strerror}"
-        raise SiteUnreachable(message) from None
+    tree = tree_of(site, request)
     first, *later = portions_of(request)
-    plan = _plan_for(site, tree, request, first)
+    plan = plan_for(site, tree, request, first)
     disks = yield from _answer(site, tree, request, plan, chosen_at)
     rows = cast("list[Sequence[str]]", request.rows)
 
@@ -77,7 +63,17 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
     for portion in later:
         site.contents.first.give_way()
         yield from with_disks(disks, partial(answer, portion))
-        rows[ROWS_TRIED : portion.stop] = [()] * (portion.stop - ROWS_TRIED)  # unneeded
+        if request.only is None:  # They are no longer needed.
+            rows[ROWS_TRIED : portion.stop] = [()] * (portion.stop - ROWS_TRIED)
+
+
+def tree_of(site: WorkSite, request: InputRequest) -> Tree:
+    """Return the directory of a request. Raises SiteUnreachable."""
+    try:
+        return Tree(request.directory, site.is_protected)
+    except OSError as error:
+        message = f"cannot read {quoted(request.directory)}: {error.strerror}"
+        raise SiteUnreachable(message) from None
 
 
 def _answer(
@@ -92,7 +88,7 @@ def _answer(
         disks_of_directory(site, tree) if request.no_send or not request.shell else ()
     )
     if request.shell is not None:
-        surveys.append(_survey(site, tree, request, plan, code))
+        surveys.append(survey_of(site, tree, request, plan, code))
         disks = disks or surveys[0].disks
         # With an index of the directory, a task can still get any sendable file later.
         if surveys[0].is_listed and not request.is_dry_run:
@@ -183,7 +179,7 @@ def _measure(
     )
 
 
-def _plan_for(
+def plan_for(
     site: WorkSite, tree: Tree, request: InputRequest, rows: range
 ) -> FilePlan:
     """Choose the files for the first portion of a request.
@@ -207,103 +203,6 @@ def _plan_for(
     plan = FilePlan(request, tree, site.serves_views)
     plan.choose(rows)
     return plan
-
-
-def _survey(
-    site: WorkSite,
-    tree: Tree,
-    request: InputRequest,
-    plan: FilePlan,
-    code: code_variables.Code,
-) -> Survey:
-    """Find what the tasks need of the caller's software and of files not sent.
-
-    This includes the paths outside the directory, and the directory's index.
-    """
-    parts = [plan.shared_part(), *plan.parts]
-    shell = Shell(*request.shell or ())
-    given = request.variables
-    stores = not request.is_dry_run
-    surveyor = Surveyor(site, tree, shell, given, _whole_paths(parts[:2]))
-    survey = surveyor.survey(request.commands, code, stores)
-    if request.no_send:
-        return survey._replace(submitter=survey.submitter._replace(serves_views=False))
-    omitted = (omission for part in parts for omission in part.omitted)
-    large = {each.path for each in omitted if each.reason is Reason.LARGE_DIRECTORY}
-    sent = {path for part in parts for path in part.paths}
-    claims = plan.claims(sent, large)
-    environ = {**site.environ, **shell.variables, **given}
-    others = code_variables.other_code(tree, request.commands[0], code, environ)
-    if code.is_run and request.stdin and not code.commands:  # It may be the script.
-        others["-"] = request.stdin
-    code = code._replace(texts={**code.texts, **others})
-    for path, text in others.items():
-        plan.read_by_others.update(
-            dict.fromkeys(code_variables.looked_up_in(text), path)
-        )
-    survey = _with_local_ties(survey, tree, request, code, environ)._replace(
-        warnings=slurm_scripts.ignored_directives(request.commands[0], code.texts)
-    )
-    submitter = survey.submitter._replace(lacks_neighbours=plan.is_lean)
-    if UNLISTED not in given:  # Snakemake's jobs check their own paths.
-        outside = plan.outside_paths(code, environ)
-        outside.add_repositories(sent.union(f"{path}/" for path in large), environ)
-        submitter = outside.applied_to(submitter)
-        claims = claims._replace(spelled=outside.in_code)
-    if plan.may_use_unsent(has_other_code=bool(others)):
-        texts = {**code.texts, "": " ".join([*request.commands, *large])}
-        words = {word for path, text in texts.items() for word in _words_in(path, text)}
-        claims = claims._replace(words=words)
-        if plan.is_lean and has_exact_times(os.stat(tree.top)):
-            claims = claims._replace(entries_max=LEAN_ENTRIES_MAX)
-        if not (request.can_mount and submitter.serves_views):
-            claims = claims._replace(entries_max=VIEWLESS_ENTRIES_MAX)
-    claims = claims._replace(keeps_names=stores and site.serves_views)
-    survey = with_index(
-        survey._replace(submitter=submitter), site, tree, claims, environ, stores
-    )
-    if request.is_map or request.other_values:  # A later map may continue this one.
-        plan.find_spellings(code, [name for name, _ in submitter.builds], environ)
-        if stores:
-            note_versions(site.state, survey.submitter.listed_us, plan.spellings)
-    return survey
-
-
-@once_per_text
-def _words_in(path: str, text: str) -> tuple[str, ...]:
-    return tuple(set(re.findall(r"[\w.+-]+", text)))
-
-
-def _with_local_ties(
-    survey: Survey,
-    tree: Tree,
-    request: InputRequest,
-    code: code_variables.Code,
-    environ: Mapping[str, str],
-) -> Survey:
-    """Add what ties the tasks to this machine, since no view can show it to them.
-
-    That is a local server, a held lock, or a part of a file's status that copies lack.
-    """
-    command = request.commands[0]
-    rows = request.rows[:ROWS_TRIED]
-    names = {*Shell(*request.shell or ()).referred, *code.variables, *request.variables}
-    lines = [*request.commands[:ROWS_TRIED], *(environ.get(n, "") for n in names)]
-    lines += [
-        command.replace("{}", " ".join(row)) + " " + " ".join(row) for row in rows
-    ]
-    texts = code.texts.values()
-    submitter = survey.submitter._replace(server=local_ties.server_used(lines, texts))
-    locked = local_ties.lock_held([*lines, *texts], tree.top, environ.get("HOME", ""))
-    unkept = unkept_status.first_use([*lines, *texts])
-    return survey._replace(submitter=submitter, locked=locked, unkept_status=unkept)
-
-
-def _whole_paths(parts: Sequence[InputPart]) -> set[str]:
-    """Return the environments that are sent, and what was left out although named."""
-    marks = (p for part in parts for p in part.paths if p.endswith(ENVIRONMENT_MARKS))
-    omitted = (omission.path for part in parts for omission in part.omitted)
-    return {*map(os.path.dirname, marks), *omitted}
 
 
 def existing_paths(site: WorkSite, request: Json) -> Json:

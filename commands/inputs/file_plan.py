@@ -10,7 +10,7 @@ import glob
 import os
 from contextlib import suppress
 from functools import partial
-from itertools import chain, islice
+from itertools import chain, filterfalse, islice
 from typing import Container, Iterable, Iterator, Mapping, Sequence
 
 from commands.bash import compilers, syntax
@@ -84,7 +84,8 @@ class FilePlan:
         self._reads_lists = False  # by a map's line
         self._snapshot: Snapshot | None = None
         self._code: code_variables.Code | None = None
-        self.portion = range(0)  # the indexes of its rows
+        self._rows = request.chosen_rows
+        self.portion = range(0)  # of those
         self.small_files: set[str] = set()
         self._has_small_files = False
         self._was_large = False  # in an earlier portion
@@ -131,20 +132,25 @@ class FilePlan:
     @property
     def share(self) -> float:
         """The part of all rows that the portion has."""
-        return len(self.portion) / len(self._request.rows) if self.portion else 1.0
+        return len(self.portion) / len(self._rows) if self.portion else 1.0
 
     def finish_targets(self, state: str) -> list[Sequence[OutsideTarget]]:
         """Return the targets of the portion by row; nothing if no row has any."""
-        has_others = self._row_paths is not None and self.share < 1
+        is_part = len(self.portion) < len(self._request.rows)
+        has_others = self._row_paths is not None and is_part
         later = self._later_mentions if has_others else None
         return self.targets.finish(state, self._request.is_map, later)
 
     def _later_mentions(self, names: Container[str] | None) -> Iterator[SpelledRow]:
-        """Yield the rows after the portion; with `names`, those that may have one."""
+        """Yield the rows in no portion so far; with `names`, if they may have one."""
         paths = self._row_paths
         rows = self._request.rows
         assert paths is not None
-        for index in range(self.portion.stop, len(rows)):
+        earlier = self._rows[: self.portion.stop]
+        is_earlier = (
+            earlier if isinstance(earlier, range) else {*earlier}
+        ).__contains__
+        for index in filterfalse(is_earlier, range(len(rows))):
             row = rows[index]
             if names is None or _may_name(paths.words(index + 1, row), row, names):
                 mentions = paths.mentions(index + 1, row)
@@ -221,6 +227,10 @@ class FilePlan:
         self._spelled.add_shared(_in_variables(read, environ))
         self.spellings = self._spelled.finish(code.texts, called, environ)
 
+    def spelled_by_rows(self) -> SpelledPaths:
+        """Return only what the rows of the portion spell out."""
+        return SpelledPaths(by_row=self._spelled.by_row)
+
     def may_use_unsent(self, has_other_code: bool) -> bool:
         """Return whether a task may use files of the directory that it is not sent."""
         shared = self.shared_part()
@@ -242,7 +252,7 @@ class FilePlan:
             first, *others = (part.paths for part in self.parts)
             common = shared.union(set(first).intersection(*others))
         own_bytes = sum(size for path, size in sizes.items() if path not in shared)
-        later_rows = len(request.rows) - self.portion.stop
+        later_rows = len(self._rows) - self.portion.stop
         later_bytes = own_bytes * later_rows // max(len(self.portion), 1)
         files = CallFiles(
             top=top,
@@ -337,7 +347,8 @@ class FilePlan:
         for mentions in self._mentions_by_row():
             self._spelled.add_row(mentions.paths)
             part = self._part_for(mentions)
-            self.targets.add_row(mentions.paths, part.named)
+            if not self._request.is_dry_run:
+                self.targets.add_row(mentions.paths, part.named)
             self.indexes.append(self.parts.setdefault(part, len(self.parts)))
 
     def _part_for(self, mentions: Mentions) -> InputPart:
@@ -359,7 +370,7 @@ class FilePlan:
         """Yield what each row of the portion names for itself."""
         request = self._request
         if self._row_paths is not None:
-            for index in self.portion:
+            for index in self._rows[self.portion.start : self.portion.stop]:
                 paths = self._row_paths.mentions(index + 1, request.rows[index])
                 yield Mentions(paths, runs_code=False, reads_lists=self._reads_lists)
             return

@@ -9,10 +9,11 @@ from commands.inputs.input_request import ChosenInputs
 from commands.port import remote_work
 from commands.port.call import Call
 from node.contents.content_store import ContentStore
-from node.contents.manifest import DIGEST, BadManifest, Kind, read_outline
+from node.contents.manifest import DIGEST, BadManifest, Kind, is_manifest, read_files
 from node.contents.references import ManifestOutline
 from node.workspace.loading import load_manifest
 from node.workspace.snapshot import layers_of
+from records.compat import NamedTuple
 from records.digests import is_in_place, unsalted
 from records.needs import Layer
 from records.record import Record
@@ -22,29 +23,55 @@ ABSENT = ""  # the version of a path that does not exist
 Versions = Mapping[str, str]  # by path; only files and links
 
 
-class History:
-    """Reads the stored manifests of tasks, each once.
+class Question(NamedTuple):
+    """Whether a file has a version."""
 
-    `reply` has today's versions, from a `node` ('' is this one).
+    path: str
+    version: str
+    is_made: bool = False  # A task has delivered it, and was given no file there.
+
+
+class History:
+    """Reads the stored manifests of tasks, and compares them with today's versions.
+
+    Those are on a `node` ('' is this one). Call `use` first.
     """
 
-    def __init__(self, call: Call, node: str, reply: ChosenInputs) -> None:
+    _reply: ChosenInputs
+
+    def __init__(self, call: Call, node: str) -> None:
         self._call = call
         self._node = node
-        self._reply = reply
         self._compared: dict[tuple[str, str], bool] = {}  # by path and version
-        self._manifests: dict[str, Versions | None] = {}  # by digest
+        self._manifests: dict[str, Versions] = {}  # of inputs, by digest
+        self._results: dict[str, Versions] = {}  # likewise
+        self._lost: set[str] = set()  # manifests that no node could supply
         self._replaced: dict[str, Sequence[str]] = {}  # by the digest of a result
-        self._changed: dict[Layer, list[str]] = {}
+        self._changed: dict[str, list[str]] = {}  # by the digest of a whole layer
         self._shared_beyond: dict[Layer | None, list[str]] = {}
-        small_files = set(reply.small_files)
-        self._shared = [path for path in reply.shared.paths if path not in small_files]
+        self._shared: Sequence[str] = ()
+
+    def use(self, reply: ChosenInputs, is_continuation: bool = False) -> None:
+        """Take today's versions. A later portion has the same shared files."""
+        self._reply = reply
+        if not is_continuation:
+            self._changed = {}
+            self._shared_beyond = {}
+            small_files = set(reply.small_files)
+            self._shared = [p for p in reply.shared.paths if p not in small_files]
+        self._compared = {}
+        self._manifests = {}
+
+    def forget_results(self) -> None:
+        """Free the results that have been read."""
+        self._results = {}
+        self._replaced = {}
 
     async def load_results(self, records: Iterable[Record]) -> None:
         """Read what some tasks produced in one step, as far as it is on this node."""
         store = self._call.role.store
         manifests = {record.result_manifest() for record in records}
-        digests = [d for _, d in manifests if d and d not in self._manifests]
+        digests = [d for _, d in manifests if d and d not in self._results]
         outlined = store.contents.originals.sizes
         small = await store.outputs([d for d in digests if d not in outlined])
 
@@ -54,15 +81,15 @@ class History:
 
         for digest, (versions, replaced) in (await self._call.in_thread(load)).items():
             if versions is not None:
-                self._manifests[digest] = versions
+                self._results[digest] = versions
             if replaced:
                 self._replaced[digest] = replaced
 
     async def results(self, record: Record) -> Versions | None:
         """Return what a task produced, or None if that is no longer stored."""
         size, digest = record.result_manifest()
-        if not digest:
-            return {}
+        if not digest or digest in self._results:
+            return self._results.get(digest, {})
         worker = record.runs[record.telling_run() or ""].worker
         return await self._read(digest, size, worker, is_file=False)
 
@@ -78,58 +105,109 @@ class History:
         A small file that is merely new in the directory does not count. Returns None
         if the task's inputs are no longer stored.
         """
-        sizes = {file.digest: file.size for file in record.needs.files}
         layers = layers_of(record.needs)
-        sent = []
+        sent = await self._sent(record)
+        if sent is None:
+            return None
         changed = []
-        for layer in layers:
-            versions = await self._read(layer.manifest, sizes[layer.manifest], "", True)
-            if versions is None:
-                return None
+        for layer, versions in zip(layers, sent):
             if layer.only:
-                versions = {
-                    path: versions[path] for path in layer.only if path in versions
-                }
-            if layer not in self._changed:
-                self._changed[layer] = [
-                    p for p in versions if not await self.is_current(p, versions[p])
-                ]
-            changed += self._changed[layer]
-            sent.append(versions)
-        first = layers[0] if layers else None  # Most tasks of a map share it.
+                changed += await self._changed_among(versions)
+                continue
+            if layer.manifest not in self._changed:
+                self._changed[layer.manifest] = await self._changed_among(versions)
+            changed += self._changed[layer.manifest]
+        first = layers[0] if layers and not layers[0].only else None  # the shared one
         if first not in self._shared_beyond:
-            self._shared_beyond[first] = self._beyond(self._shared, sent[:1])
+            given = sent[:1] if first else []
+            self._shared_beyond[first] = self._beyond(self._shared, given)
         named = [*self._shared_beyond[first], *self._reply.parts[index].paths]
         return list(dict.fromkeys([*changed, *self._beyond(named, sent)]))
 
+    async def _sent(self, record: Record) -> list[Versions] | None:
+        """Return what a task has taken from each layer; None if one is not stored."""
+        sizes = {file.digest: file.size for file in record.needs.files}
+        sent = []
+        for digest, only in layers_of(record.needs):
+            versions = await self._read(digest, sizes[digest], "", True)
+            if versions is None:
+                return None
+            if only:
+                versions = {path: versions[path] for path in only if path in versions}
+            sent.append(versions)
+        return sent
+
+    async def _changed_among(self, versions: Versions) -> list[str]:
+        unequal = [Question(*each) for each in self._unequal(versions)]
+        if not unequal:
+            return []
+        await self._ask([each for each in unequal if self._may_have(*each[:2])])
+        return [p for p, version, _ in unequal if not await self.is_current(p, version)]
+
+    def _unequal(self, versions: Versions) -> list[tuple[str, str]]:
+        now = self._reply.versions
+        return [
+            (path, version)
+            for path, version in versions.items()
+            if unsalted(now.get(path, ABSENT)) != unsalted(version)
+        ]
+
+    async def look_ahead(self, records: Iterable[Record]) -> None:
+        """Find out in one step whether some tasks' own files and results are there."""
+        questions = []
+        for record in records:
+            layers = layers_of(record.needs)
+            for layer, versions in zip(layers, await self._sent(record) or ()):
+                if layer.only:
+                    questions += [Question(*each) for each in self._unequal(versions)]
+            replaced = await self.replaced(record)
+            for path, version in self._unequal(await self.results(record) or {}):
+                questions.append(Question(path, version, path not in replaced))
+        await self._ask([each for each in questions if self._is_open(each)])
+
+    def _is_open(self, question: Question) -> bool:
+        path, version, is_made = question
+        is_replaced_outside = path[0] == "/" and not is_made and version != ABSENT
+        return is_replaced_outside or self._may_have(path, version)
+
+    def _may_have(self, path: str, version: str) -> bool:
+        """Return whether an input may have a version that differs from the reply's."""
+        both = self._reply.versions.get(path, ABSENT), version
+        return any(map(is_in_place, both)) and all(map(DIGEST.fullmatch, both))
+
     async def is_current(self, path: str, version: str) -> bool:
         """Return whether an input of the reply has a version."""
-        both = self._reply.versions.get(path, ABSENT), version
-        if unsalted(both[0]) == unsalted(version):
+        if unsalted(self._reply.versions.get(path, ABSENT)) == unsalted(version):
             return True
-        if not (any(map(is_in_place, both)) and all(map(DIGEST.fullmatch, both))):
-            return False
-        return await self.is_on_disk(path, version)
+        return self._may_have(path, version) and await self.is_on_disk(path, version)
 
     async def is_on_disk(self, path: str, version: str) -> bool:
         """Return whether a file itself has a version, whatever the reply says."""
         if (path, version) not in self._compared:
-            from commands.inputs.versions_in_place import has_version
-
-            request = self._reply.roots[0], path, version
-            self._compared[path, version] = await remote_work.run_on(
-                self._call, self._node, has_version, request
-            )
+            await self._ask([Question(path, version)])
         return self._compared[path, version]
 
+    async def _ask(self, questions: Sequence[Question]) -> None:
+        new = [each for each in questions if each[:2] not in self._compared]
+        if new:
+            from commands.inputs.versions_in_place import have_versions
+
+            request = self._reply.roots[0], new
+            call = self._call
+            answers = await remote_work.run_on(call, self._node, have_versions, request)
+            self._compared.update(zip((each[:2] for each in new), answers))
+
     def _beyond(self, paths: Iterable[str], sent: list[Versions]) -> list[str]:
-        files = (path for path in paths if path in self._reply.versions)
-        return [path for path in files if not any(path in each for each in sent)]
+        files = [path for path in paths if path in self._reply.versions]
+        for versions in sent:
+            files = [path for path in files if path not in versions]
+        return files
 
     async def _read(
         self, digest: str, size: int, node: str, is_file: bool
     ) -> Versions | None:
-        if digest not in self._manifests:
+        known = self._manifests if is_file else self._results
+        if not (digest in known or digest in self._lost):
             role = self._call.role
             originals = role.store.contents.originals
             outline = None
@@ -138,10 +216,13 @@ class History:
                     outline = await self._call.in_thread(originals.outline, digest)
             source = outline or await role.files.find(digest, size, node, is_file)
             versions, replaced = await self._call.in_thread(_load, source)
-            self._manifests[digest] = versions
+            if versions is None:
+                self._lost.add(digest)
+            else:
+                known[digest] = versions
             if replaced and not is_file:
                 self._replaced[digest] = replaced
-        return self._manifests[digest]
+        return known.get(digest)
 
 
 def _local(contents: ContentStore, digest: str) -> str | ManifestOutline | None:
@@ -157,14 +238,12 @@ def _load(
     if source is None:
         return None, []
     try:
-        if isinstance(source, ManifestOutline):
-            manifest = read_outline(source)
+        if isinstance(source, ManifestOutline) or is_manifest(source):
+            entries = read_files(source)
         else:
-            manifest = load_manifest(source)
+            entries = list(load_manifest(source).entries.values())
     except (BadManifest, OSError):
         return None, []
-    outside = (e._replace(path="/" + e.path) for e in manifest.outside.values())
-    entries = [*manifest.entries.values(), *outside]
     versions = {
         entry.path: ABSENT if entry.kind is Kind.REMOVED else entry.version
         for entry in entries

@@ -52,6 +52,12 @@ class InputRequest(NamedTuple):
     copying: Copying = Copying.ALWAYS
     trusts_views: bool = False  # whether the tasks can do without weaker ways
     shell_pid: str = ""  # of a map's caller; see own_logs.py
+    only: Sequence[int] | None = None  # the rows that get tasks, unless all do
+
+    @property
+    def chosen_rows(self) -> Sequence[int]:
+        """The indexes of the rows for which files are chosen."""
+        return range(len(self.rows)) if self.only is None else self.only
 
     def known_variables(self) -> dict[str, str]:
         """Return the variables with which the command's words are expanded."""

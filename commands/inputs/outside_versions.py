@@ -117,8 +117,12 @@ class SpellingCollector:
                 if spelling not in in_code and len(in_code) < IN_CODE_MAX:
                     in_code[spelling] = None
                     waiting.append(spelling)
-        by_row = self._by_row if any(self._by_row) else ()
-        return SpelledPaths(list(self._shared), list(in_code), programs, by_row)
+        return SpelledPaths(list(self._shared), list(in_code), programs, self.by_row)
+
+    @property
+    def by_row(self) -> Sequence[Sequence[str]]:
+        """As in SpelledPaths."""
+        return self._by_row if any(self._by_row) else ()
 
     def _programs(self, names: Iterable[str], environ: Mapping[str, str]) -> list[str]:
         paths = filter(None, (probing.find_program(name, environ) for name in names))
@@ -264,9 +268,9 @@ def changed_outside(site: WorkSite, request: Json) -> Json:
     changes = []
     now = {spelling: looks.at(spelling) for spelling in spellings}
     by_jobs: set[str] = set()  # the paths that this add or a later one may have changed
-    firsts = [_noted(site.state, f"add {listed_us}")[0] for listed_us, _ in adds]
-    for_all = [*common, *sorted(set(now).difference(common, *firsts))]
-    for (listed_us, has_ended), first in zip(adds, firsts):
+    for_all = [*common, *_unnoted(site.state, set(now).difference(common), adds)]
+    for listed_us, has_ended in adds:
+        first = _noted(site.state, f"add {listed_us}")[0]
         if has_ended:
             _note(site.state, f"end {listed_us}", first)
         final, ended_ns = _noted(site.state, f"end {listed_us}")
@@ -294,6 +298,14 @@ def changed_outside(site: WorkSite, request: Json) -> Json:
                 found.setdefault(spelling, []).append(change)
         changes.append(found)
     return changes, looks.cut_short
+
+
+def _unnoted(
+    state: str, spellings: set[str], adds: Iterable[tuple[int, bool]]
+) -> list[str]:
+    for listed_us, _ in adds if spellings else ():
+        spellings.difference_update(_noted(state, f"add {listed_us}")[0])
+    return sorted(spellings)
 
 
 def _is_later(

@@ -19,11 +19,15 @@ PORTION_ROWS, PORTIONS_MAX = 1600, 64
 LOOK_S = 0.5  # at a disk that is away
 
 
+def is_long(request: InputRequest) -> bool:
+    """Return whether a request has too many rows to take them all at once."""
+    return len(request.chosen_rows) > WHOLE_ROWS_MAX and not request.other_values
+
+
 def portions_of(request: InputRequest) -> Iterator[range]:
-    """Yield the indexes of the rows of each portion."""
-    total = len(request.rows)
-    is_whole = total <= WHOLE_ROWS_MAX or request.other_values or request.is_dry_run
-    is_split = request.may_split and not is_whole
+    """Yield each portion, as a range of `InputRequest.chosen_rows`."""
+    total = len(request.chosen_rows)
+    is_split = request.may_split and is_long(request)
     size = FIRST_ROWS if is_split else total
     start = 0
     while start + size < total:

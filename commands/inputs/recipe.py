@@ -52,8 +52,14 @@ def recipe_of(needs: Needs) -> Recipe | None:
         sends,
         [v for key, v in pairs if key == "file"],
         "grouped" in words,
-        [v for key, v in pairs if key == "log"],
+        logs_in(needs),
     )
+
+
+def logs_in(needs: Needs) -> list[str]:
+    """Return `Recipe.logs`, without reading the rest."""
+    words = needs.workspace.recipe if needs.workspace else ()
+    return [word[len("log=") :] for word in words if word.startswith("log=")]
 
 
 def input_names(needs: Needs) -> Sequence[str]:

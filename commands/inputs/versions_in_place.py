@@ -11,29 +11,61 @@ import stat
 from contextlib import suppress
 
 from commands.port.remote_work import Json, WorkSite
-from leoronic.inputs.file_status import stamp_of
+from leoronic.inputs.file_status import TICK_NS, has_exact_times, stamp_of
 from node.contents.content_store import digest_of_all, pieces_of
 from node.contents.filesystem import status_of
 from node.delivery.journal import journal_of
 from node.errors import FileChanged
-from node.workspace.inputs_in_place import reference_in_place
+from node.workspace.inputs_in_place import name_in_place
 from records.digests import is_in_place, unsalted
 
+DELIVERY_NS = 10**9  # from a delivery's row in the journal until the file is in place
 
-def has_version(site: WorkSite, request: Json) -> Json:
-    """Return whether a path in a directory has a version. That may take a hash."""
-    directory, path, version = request
+
+def have_versions(site: WorkSite, request: Json) -> Json:
+    """Answer `has_version` for some Questions (history.py) about one directory."""
+    directory, questions = request
+    top = os.path.realpath(directory)
+    return [
+        (is_made and _is_as_delivered(site, os.path.join(top, path), version))
+        or has_version(site, top, path, version)
+        for path, version, is_made in questions
+    ]
+
+
+def _is_as_delivered(site: WorkSite, path: str, version: str) -> bool:
+    """Return whether a file got its status when that version was delivered.
+
+    Reading every small result of a library would take a seek for each. This misses an
+    edit within DELIVERY_NS that keeps the size and the time, so it is only for outputs.
+    """
+    row = journal_of(site.state).at(path)
+    if row is None or row.version != version:
+        return False
     with suppress(OSError):
-        full = os.path.join(os.path.realpath(directory), path)
+        status = os.lstat(path)
+        is_then = -TICK_NS <= status.st_ctime_ns - row.time_ns <= DELIVERY_NS
+        is_unwritten = status.st_mtime_ns <= row.time_ns and status.st_size == row.size
+        return is_then and is_unwritten and has_exact_times(status)
+    return False
+
+
+def has_version(site: WorkSite, top: str, path: str, version: str) -> bool:
+    """Return whether a path from `top`, which has no links, has a version.
+
+    That may take a hash.
+    """
+    with suppress(OSError):
+        full = os.path.join(top, path)
         status = os.stat(full)
         row = journal_of(site.state).at(path) if path.startswith("/") else None
         if row is not None and journal_of(site.state).is_outside_result(path):
             return row.version == version
         if not is_in_place(version):
             return _has_hash(site, full, status, version)
-        now = reference_in_place(site.lasting_id, full, stamp_of(status))
+        now = name_in_place(site.lasting_id, full, stamp_of(status))
         originals = site.contents.originals
-        return unsalted(version) == unsalted(now.digest) or any(
+        return unsalted(version) == unsalted(now) or any(
             os.path.samefile(each.path, full) and originals.checks.is_current(each)
             for each in originals.references(version)[:1]
         )
@@ -47,7 +79,11 @@ def _has_hash(site: WorkSite, path: str, status: os.stat_result, digest: str) ->
         with suppress(BlockingIOError):  # An equal hash needs no status at rest.
             if not is_in_place(each.digest) and originals.checks.is_current(each):
                 return each.digest == digest
-    return stat.S_ISREG(status.st_mode) and digest == digest_of_all(pieces_of(path))
+    if not stat.S_ISREG(status.st_mode):
+        return False
+    if digest in site.contents.held:  # Comparing is several times as fast as a hash.
+        return site.contents.equals(digest, pieces_of(path))
+    return digest == digest_of_all(pieces_of(path))
 
 
 def first_changed(site: WorkSite, files: Json) -> Json:

@@ -4,20 +4,18 @@ from __future__ import annotations
 
 import os
 import re
-from functools import partial
 from hashlib import sha256
 from typing import Sequence
 
 from commands.adding import fields
 from commands.adding.options import Options
 from commands.bash import compilers, known_programs, syntax
-from commands.bash.placeholders import Fields, PlaceholderError, RowKind, Template
+from commands.bash.placeholders import Template
 from commands.following import lookup
 from commands.inputs import report
 from commands.inputs.choosing import choose_in_batches
 from commands.inputs.chosen_files import InputReading
-from commands.inputs.copy_plan import Copying
-from commands.inputs.input_request import ChosenInputs, InputRequest
+from commands.inputs.input_request import ChosenInputs
 from commands.inputs.recipe import FILES_MAX, Recipe
 from commands.port.call import Call
 from commands.port.columns import cut
@@ -26,9 +24,10 @@ from commands.port.remote_work import RemoteGenerator
 from commands.port.wording import quoted
 from commands.software.native_flags import PROCESSOR
 from commands.software.survey import Shell, Survey
-from commands.submit import machine_check, stdin
-from commands.submit.values import Values, parse_aside
-from commands.submit.variables import describe_shell, warn_of_unsent
+from commands.submit import machine_check
+from commands.submit.preparing import PreparedCall, fill, prepare, template_of
+from commands.submit.values import Values
+from commands.submit.variables import warn_of_unsent
 from node.workspace.snapshot import OWN_PATHS_MAX
 from records.compat import NamedTuple
 from records.needs import (
@@ -40,7 +39,7 @@ from records.needs import (
     Workspace,
 )
 from records.record import NewTask
-from records.submitter import NODE, Submitter
+from records.submitter import Submitter
 from records.targets import OutsideTarget
 from records.ways import asks_for_nodes_programs
 
@@ -49,9 +48,10 @@ WITHHELD_MAX = 20  # how many named but unsent paths a record lists
 
 
 class BuiltTasks(NamedTuple):
-    """The tasks of a call, one for each row of values, and their chosen inputs."""
+    """The tasks of a call, and their chosen inputs."""
 
     tasks: list[NewTask]
+    rows: Sequence[int]  # for each of them, and of the `rest`: its row of values
     chosen: ChosenInputs
     reply: ChosenInputs  # `chosen`, without the omitted files that views will supply
     summary: str  # tells the user what is sent
@@ -63,14 +63,7 @@ class BuiltTasks(NamedTuple):
     @property
     def is_portion(self) -> bool:
         """Whether the files have been chosen only for the first rows of a long map."""
-        rest = self.rest.remaining if self.rest else 0
-        return len(self.chosen.indexes) < len(self.tasks) + rest
-
-
-def home_of(call: Call, options: Options) -> str:
-    """Return the node and the directory that results are delivered to."""
-    call.path(".")  # Raises if the directory is gone.
-    return f"{call.ghost or call.core.me.node_id}:{options.get('--home', call.cwd)}"
+        return len(self.chosen.indexes) < len(self.rows)
 
 
 def label_for(call: Call, name: str) -> str:
@@ -113,37 +106,33 @@ def new_name(call: Call, prefix: str) -> str:
 class Builder:
     """Makes the tasks of a call, without a label, as their inputs are stored.
 
-    Each task is `model` with the command and the input files of one row, and with the
-    submitter of its portion (choosing.py). `from_options` is a part of that submitter.
+    Each task is the call's model with the command and the input files of one row, and
+    with the submitter of its portion (choosing.py).
     """
 
     def __init__(
-        self,
-        call: Call,
-        values: Values,
-        reading: InputReading,
-        model: NewTask,
-        recipe: Recipe,
-        from_options: Submitter | None,
+        self, call: Call, prepared: PreparedCall, reading: InputReading
     ) -> None:
+        values, request, model, from_options = prepared
         self.totals = report.Totals()  # of the portions so far, if there are several
         self.is_listed = False  # whether the tasks know the whole directory
         self._call = call
         self._values = values
         self._reading = reading
         self._given = self._model = model
-        self._recipe = recipe
+        self._rows = request.chosen_rows
+        self._recipe = Recipe(request.no_send, request.sends, (), values.is_grouped)
         self._from_options = from_options
         self._surveyed: Survey | None = None  # without its files and its time
         self._templates: list[Template] = []  # the second is for `Needs.typed`
         self._hides_views = False
-        self._start = self._row = 0  # the portion's first row, and the next for a task
+        self._start = self._row = 0  # in `_rows`: the portion's first, and the next
         self._needs: list[Needs] = []  # for each of ChosenInputs.parts that is stored
 
     @property
     def remaining(self) -> int:
         """How many tasks have not been made yet."""
-        return len(self._values.rows) - self._row
+        return len(self._rows) - self._row
 
     @property
     def reply(self) -> ChosenInputs:
@@ -154,18 +143,18 @@ class Builder:
         """Check the commands of all rows, and return the tasks of the first batch."""
         await self._begin_portion()
         roots = () if self._recipe.no_send else self.reply.roots
-        template = await _template(self._call, self._values, roots)
+        template = await template_of(self._call, self._values, roots)
         self._templates = [template]
         submitter = self._model.needs.submitter
         if submitter is not None and await self._waits_for_path(template, home):
             self._hides_views = True
         elif submitter is not None and submitter.serves_views and roots:
-            self._templates.append(await _template(self._call, self._values, ()))
+            self._templates.append(await template_of(self._call, self._values, ()))
         rows = self._values.rows
-        is_whole = len(self.reply.indexes) == len(rows)
+        is_whole = len(self.reply.indexes) == len(self._rows)
         is_whole &= len(self.reply.inputs) == len(self.reply.parts)
         if not (is_whole or template.is_sure_to_fit(rows, COMMAND_BYTES_MAX)):
-            for row in range(len(rows)):
+            for row in self._rows:
                 self._commands(row)
                 await self._call.checkpoint()
         if roots and rows and not self._model.needs.results:
@@ -217,17 +206,17 @@ class Builder:
         caller's directory redirected.
         """
         values = self._values.rows[row]
-        command = typed = _fill(self._templates[0], row + 1, values)
+        command = typed = fill(self._templates[0], row + 1, values)
         texts = (self._values.command, *values) if self._templates[1:] else ()
         if any([root in text for text in texts for root in self.reply.roots]):
-            typed = _fill(self._templates[1], row + 1, values)
+            typed = fill(self._templates[1], row + 1, values)
         return command, "" if typed == command else typed
 
     async def _waits_for_path(self, template: Template, home: str) -> bool:
         """Return whether the line waits for a path in its directory, or in `home`."""
         if template.polls_directory or not home or home not in self._values.command:
             return template.polls_directory
-        return (await _template(self._call, self._values, [home])).polls_directory
+        return (await template_of(self._call, self._values, [home])).polls_directory
 
     async def _warn_if_redirected(self) -> None:
         """Warn that --no-results drops what is written to a redirected path.
@@ -235,8 +224,8 @@ class Builder:
         An absolute path into the caller's directory leads to the task's workspace
         instead, even if the nodes share that disk.
         """
-        as_typed = await _template(self._call, self._values, ())
-        if self._commands(0)[0] != _fill(as_typed, 1, self._values.rows[0]):
+        as_typed = await template_of(self._call, self._values, ())
+        if self._commands(0)[0] != fill(as_typed, 1, self._values.rows[0]):
             self._call.err(
                 "with --no-results, anything written to a path inside this directory "
                 "is dropped. To write to a disk that the nodes share, add: --no-send"
@@ -257,7 +246,7 @@ class Builder:
             # A view would hide what the line waits for.
             submitter = model.submitter._replace(serves_views=False, needs_view=False)
             model = model._replace(submitter=submitter)
-        if self._row == self._start and len(reply.indexes) < len(self._values.rows):
+        if self._row == self._start and len(reply.indexes) < len(self._rows):
             ways = machine_check.ways_of(self._call.core, model)
             self.totals.add(report.as_seen(reply, ways))
         for index in range(len(self._needs), len(reply.inputs)):
@@ -274,7 +263,7 @@ class Builder:
 
     def _task(self, needs: Needs, place: int) -> NewTask:
         """Make the task of a row, given its place in the portion."""
-        row = self._start + place
+        row = self._rows[self._start + place]
         command, typed = self._commands(row)
         if typed:
             needs = needs._replace(typed=typed)
@@ -293,6 +282,7 @@ class Builder:
         self._reading.close()
         self._values = self._values._replace(rows=())
         self._needs = []
+        self._rows = ()
         self._row = 0
 
 
@@ -300,175 +290,56 @@ async def build(
     call: Call,
     options: Options,
     values: Values,
-    wants_versions: bool = False,
-    may_split: bool = False,
     choose: RemoteGenerator = choose_in_batches,
 ) -> BuiltTasks:
-    """Read the inputs and make the tasks, without a label. Nothing is added yet.
+    """Read the inputs and make all tasks, without a label. Nothing is added yet.
 
-    With `may_split`, it may return the first tasks while the reading goes on.
     `choose` chooses and stores the input files, on the machine that has them.
     """
-    home = home_of(call, options)
-    needs = await options.needs(call)
-    variables = await options.variables(call)
-    env = tuple(f"{name}={value}" for name, value in variables.items())
-    workspace = Workspace(
-        env=env, mirror="--mirror" in options, umask=call.caller.umask
-    )
-    fields.check_needs(needs._replace(workspace=workspace))
-    fields.check_command(values.command)
-    needs = needs._replace(start=await options.start_time(call))
-    await _template(call, values, ())  # refuses a mistake before any file is read
-    given = await _stdin(call, options, values.command)
-    shell = await _shell(call, options, values.command, needs, variables)
-    request = (await _input_request(call, options, values, needs))._replace(
-        variables=variables,
-        stdin=given.text,
-        wants_versions=wants_versions,
-        may_split=may_split,
-        shell=shell,
-    )
-    workspace = workspace._replace(stdin=given.file.digest if given.file else "")
-    needs = needs._replace(
-        files=(given.file,) if given.file else (),
-        workspace=workspace,
-        merges_output=_merges_output(call, options),
-    )
+    return await build_prepared(call, await prepare(call, options, values), choose)
+
+
+async def build_prepared(
+    call: Call, prepared: PreparedCall, choose: RemoteGenerator = choose_in_batches
+) -> BuiltTasks:
+    """Like `build`, for the chosen rows of a request.
+
+    If that `may_split`, it may return the first tasks while the reading goes on.
+    """
+    request = prepared.request
+    shell = request.shell
     reading = InputReading(call, call.ghost, request, choose)
-    recipe = Recipe(request.no_send, request.sends, (), values.is_grouped)
-    model = NewTask("", needs, home=home)
-    own = None if shell is None else _submitter_from_options(call, options, needs)
-    builder = Builder(call, values, reading, model, recipe, own)
-    sent = {*variables, *(shell.variables if shell and shell.sends_variables else ())}
+    builder = Builder(call, prepared, reading)
+    exported = shell.variables if shell and shell.sends_variables else ()
+    sent = {*request.variables, *exported}
     rest = None
     try:
         tasks = await builder.first_tasks(_home_in(shell))
-        await warn_of_unsent(call, values.command, sent, reading.reply.variables_read)
+        read = reading.reply.variables_read
+        await warn_of_unsent(call, prepared.values.command, sent, read)
         rest = builder if builder.remaining else None
     finally:
         if rest is None:
             builder.close()
     ways = machine_check.ways_of(call.core, tasks[0].needs) if tasks else {}
     reply = report.as_seen(reading.reply, ways, keeps_withheld=request.is_dry_run)
-    size = given.file.size if given.file else 0
+    size = sum(file.size for file in prepared.model.needs.files)
     text = report.summary(reply, size, "would send" if request.is_dry_run else "sends")
-    is_listed = builder.is_listed
-    return BuiltTasks(tasks, reading.reply, reply, text, shell, rest, is_listed, size)
-
-
-async def _shell(
-    call: Call, options: Options, command: str, needs: Needs, variables: dict[str, str]
-) -> Shell | None:
-    """Describe the caller's shell, unless the tasks use the nodes as they are."""
-    if "--staged" in options:
-        return Shell()  # The pool's folder describes it.
-    if options.uses_nodes_as_they_are:
-        return None
-    sends_variables = not machine_check.is_for_untrusted(needs)
-    return await describe_shell(call, command, sends_variables, variables)
+    return BuiltTasks(
+        tasks=tasks,
+        rows=request.chosen_rows,
+        chosen=reading.reply,
+        reply=reply,
+        summary=text,
+        shell=shell,
+        rest=rest,
+        is_listed=builder.is_listed,
+        stdin_bytes=size,
+    )
 
 
 def _home_in(shell: Shell | None) -> str:
     return shell.variables.get("HOME", "").rstrip("/") if shell else ""
-
-
-def _merges_output(call: Call, options: Options) -> bool:
-    """Return whether the call prints the tasks' stdout and stderr into one file."""
-    waits = options.verb in ("run", "map") and "--no-wait" not in options
-    return waits and call.caller.has_one_output and "--everywhere" not in options
-
-
-async def _input_request(
-    call: Call, options: Options, values: Values, needs: Needs
-) -> InputRequest:
-    placeholders = values.fields or Fields()
-    has_log = options.verb == "map" and call.caller.has_variables
-    return InputRequest(
-        directory=call.cwd,
-        commands=[values.command],
-        rows=values.rows,
-        is_map=values.fields is not None,
-        columns=placeholders.columns,
-        names=placeholders.names,
-        row_kind=placeholders.kind,
-        other_values=[piece.name for piece in values.pieces[:1]],
-        sends=options.all("--send"),
-        no_send="--no-send" in options,
-        has_after=bool(needs.after),
-        is_dry_run="--dry-run" in options,
-        staged=options.get("--staged"),
-        can_mount=await machine_check.can_mount(call, call.ghost),
-        umask=call.caller.umask,
-        shell_pid=(await call.caller.variable("BASHPID") or "") if has_log else "",
-        copying=_copying(options),
-        trusts_views=_trusts_views(call, options, needs),
-    )
-
-
-def _trusts_views(call: Call, options: Options, needs: Needs) -> bool:
-    """Return whether the task can count on a view for the files that it is not sent.
-
-    A view needs the caller's machine. Only a `run` without conditions, resources or a
-    start time is sure to start soon, while its caller is still there.
-    """
-    if options.verb != "run" or options.get("--programs") == NODE:
-        return False
-    is_plain = not (needs.conditions or needs.resources or needs.start)
-    return is_plain and machine_check.has_full_view(call, needs)
-
-
-def _copying(options: Options) -> Copying:
-    """Return whether the call copies large inputs, or has them read in place."""
-    if options.verb == "submit" or options.uses_nodes_as_they_are:
-        if "--no-copy" in options:
-            other = "--everywhere" if "--everywhere" in options else "--no-send"
-            raise UsageError(f"--no-copy does not work with {other}. Give only one")
-        return Copying.ALWAYS
-    if "--no-copy" in options:
-        return Copying.NEVER
-    if options.verb == "add" or "--no-wait" in options or "--at" in options:
-        return Copying.OR_REFUSE
-    return Copying.SHARED_IF_THEY_FIT if options.verb == "map" else Copying.IF_THEY_FIT
-
-
-def _submitter_from_options(call: Call, options: Options, needs: Needs) -> Submitter:
-    """Return the part of the tasks' submitter that the options decide."""
-    return Submitter(
-        programs=options.get("--programs"),
-        is_for_one_machine=machine_check.is_for_one_machine(call.core, needs),
-        may_repeat=needs.retries > 0 or "--retries" not in options,
-    )
-
-
-async def _stdin(call: Call, options: Options, command: str) -> stdin.Stdin:
-    if await stdin.is_wanted(call, options, command):
-        if "--dry-run" not in options:
-            return await stdin.store(call)
-        call.err("standard input would be sent")
-    return stdin.Stdin()
-
-
-async def _template(call: Call, values: Values, roots: Sequence[str]) -> Template:
-    parse = partial(Template, values.command, values.fields, roots)
-    try:
-        return await parse_aside(call, values.command, parse)
-    except PlaceholderError as error:
-        raise UsageError(str(error)) from None
-
-
-def _fill(template: Template, number: int, row: Sequence[str]) -> str:
-    try:
-        command = template.fill(number, row)
-        fields.check_command(command)
-    except (PlaceholderError, UsageError) as error:
-        place = f"value {number}, {quoted(' '.join(row))}: " if row else ""
-        if template.fields.kind is RowKind.GROUP and isinstance(error, UsageError):
-            raise UsageError(
-                f"the command of task {number} is too long. Give a smaller --max-args"
-            ) from None
-        raise UsageError(f"{place}{error}") from None
-    return command
 
 
 def _with_piece(needs: Needs, piece: File) -> Needs:

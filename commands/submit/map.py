@@ -22,6 +22,7 @@ from commands.port.wording import counted, listed
 from commands.submit import building, growing, pipepart, resuming, values
 from commands.submit.building import BuiltTasks
 from commands.submit.notifying import Notification
+from commands.submit.preparing import PreparedCall, home_of, prepare
 from commands.submit.resuming import Continuation, EarlierTasks
 from commands.submit.steps import announce, give_hint, print_dry_run
 from commands.tasks import wait
@@ -55,25 +56,27 @@ async def map_(call: Call) -> int:
     read = pipepart.read_pieces if "--pipepart" in options else values.read_values
     sweep = await read(call, options)
     _check_halt(call, options, len(sweep.rows))
-    home = building.home_of(call, options)
+    home = home_of(call, options)
     prefix = building.name_prefix(sweep.command, home)
     earlier = await _earlier_tasks(call, options, prefix, home)
     if "--dry-run" not in options:
         await prepare_to_continue(call, earlier.tasks, sweep.command, sweep.rows)
-    sweep, built, continuation = await _build(call, options, sweep, earlier)
+    prepared = await prepare(call, options, sweep)
+    sweep, built, continuation = await _build(call, options, prepared, earlier)
     try:
         continuation, label = await _choose_job(
             call, options, sweep, continuation, prefix
         )
-        del earlier, sweep
-        rows = [r for r in range(len(built.tasks)) if r not in continuation.reused]
-        if rows:
+        del earlier, sweep, prepared
+        rows = enumerate(built.rows[: len(built.tasks)])
+        places = [place for place, row in rows if row not in continuation.reused]
+        if places:
             await announce(call, built)
             pipepart.announce_pieces(call, built.tasks)
         if "--dry-run" in options:
-            await print_dry_run(call, built, rows)
+            await print_dry_run(call, built, places)
             return 0
-        del rows
+        del places
         is_leaving = any(each in options for each in ("--notify", "--no-wait", "--at"))
         with resuming.attending(call), _staying(call, label, not is_leaving):
             return await _run_job(
@@ -126,25 +129,27 @@ async def _earlier_tasks(
 
 
 async def _build(
-    call: Call, options: Options, sweep: values.Values, earlier: EarlierTasks
+    call: Call, options: Options, prepared: PreparedCall, earlier: EarlierTasks
 ) -> tuple[values.Values, BuiltTasks, Continuation]:
     """Make the tasks, and compare them with earlier ones.
 
     If groups have converted values among others, do so again without the former.
     """
-    may_split = not (earlier.tasks or "--no-wait" in options)
-    built = await building.build(call, options, sweep, bool(earlier.tasks), may_split)
+    sweep = prepared.values
+    may_split = "--no-wait" not in options and "--dry-run" not in options
+    prepared = prepared._replace(request=prepared.request._replace(may_split=may_split))
     if not earlier.tasks:
+        built = await building.build_prepared(call, prepared)
         return sweep, built, Continuation(earlier.tasks, {}, {})
     reruns_missing = "--remake" in options or "--resume" not in options
-    first = await resuming.continue_from(call, earlier, built, sweep, reruns_missing)
+    built, first = await resuming.continue_from(call, earlier, prepared, reruns_missing)
     if not first.surplus:
         return sweep, built, first
     rows = (
         [value for value in row if value not in first.surplus] for row in sweep.rows
     )
-    sweep = sweep._replace(rows=list(filter(None, rows)))
-    sweep, built, rest = await _build(call, options, sweep, earlier)
+    prepared = prepared.with_rows(list(filter(None, rows)))
+    sweep, built, rest = await _build(call, options, prepared, earlier)
     return sweep, built, rest._replace(converted=first.converted, jobs=first.jobs)
 
 
@@ -193,15 +198,15 @@ async def _run_job(
     notification: Notification,
 ) -> int:
     """Add the tasks that are needed, and wait for the whole job."""
-    count = len(built.tasks)
+    reused = continuation.reused
+    count = len(reused) + sum(row not in reused for row in built.rows)
     is_portion = built.is_portion
     name = Label(label).name
-    new = await resuming.new_tasks(call, built.tasks, continuation, label)
+    new = await resuming.new_tasks(call, built, continuation, label)
     built.tasks.clear()
     waits = "--no-wait" not in options
     added = lookup.listing(call)
     earlier = continuation.earlier
-    reused = continuation.reused
     replaced = continuation.replaced
     jobs = {*continuation.jobs, label}
     if waits:
@@ -213,7 +218,6 @@ async def _run_job(
         await notification.arrange(new, label, kept, later)
         if built.rest is not None:
             added = await growing.add_while_reading(call, new, built.rest, notification)
-            count = len(added)
             if is_portion:
                 growing.announce_totals(call, built.rest.totals, built.stdin_bytes)
         if waits and count:

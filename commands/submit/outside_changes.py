@@ -13,12 +13,17 @@ from __future__ import annotations
 import glob
 import os
 from bisect import bisect
-from itertools import accumulate
+from itertools import accumulate, chain
 from typing import Collection, Iterator, Mapping, Sequence
 
 from commands.inputs.final_versions import listed_us
 from commands.inputs.input_request import ChosenInputs
-from commands.inputs.outside_versions import ChangeKind, OutsideChange, changed_outside
+from commands.inputs.outside_versions import (
+    ChangeKind,
+    OutsideChange,
+    SpelledPaths,
+    changed_outside,
+)
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.wording import listed
@@ -34,18 +39,19 @@ ADDED = ChangeKind.NEW, ChangeKind.LATE
 class OutsideChanges:
     """Finds the earlier tasks whose files outside the directory have changed.
 
-    Call `note` for every earlier task, then `look`, then `edit_for` for each task, and
-    finally `report`.
+    Call `add_rows` for all rows and `note` for every earlier task, then `look`, then
+    `edit_for` for each task, and finally `report`.
     """
 
-    def __init__(
-        self, call: Call, reply: ChosenInputs, rows: Sequence[Sequence[str]]
-    ) -> None:
+    def __init__(self, call: Call, rows: Sequence[Sequence[str]]) -> None:
         self._call = call
-        self._reply = reply
         self._rows = rows
-        self._spellings = reply.spellings
-        self._distinct = reply.spellings.distinct()
+        self._top = ""
+        self._spellings = SpelledPaths()  # of the line, without those by row
+        self._by_row: list[Sequence[str]] = []
+        self._named: list[str] = []  # by portion: the files that single tasks name
+        self._changed: set[str] = set()  # the spellings in `_changes`
+        self._has_shared_change = False
         self._has_ended: dict[int, bool] = {}  # by the time of an add
         self._spans: list[tuple[float, float]] = []  # of the runs at home
         self._ends: list[float] = []  # the latest among the spans before each
@@ -63,10 +69,21 @@ class OutsideChanges:
         self._new_for_code: dict[str, None] = {}
         self._unchecked: list[str] = []
 
+    def add_rows(self, reply: ChosenInputs) -> None:
+        """Take in what the next rows spell out. The first come with the line's own."""
+        if not self._top:
+            self._top = reply.roots[-1]
+            self._spellings = reply.spellings._replace(by_row=())
+        self._by_row += map(tuple, reply.spellings.by_row or [()] * len(reply.indexes))
+        self._named.append("\0".join(p for part in reply.parts for p in part.named))
+
+    def is_spelled(self, path: str) -> bool:
+        """Return whether the line itself names a file."""
+        spelling = glob.escape(path)
+        return any(spelling in each for each in (self._spellings.shared, *self._by_row))
+
     def note(self, record: Record) -> None:
         """Take in an earlier task."""
-        if not self._distinct:
-            return
         for target, write in record.direct_writes():
             is_new = write is DirectWrite.CREATED
             if is_new and target.sharing is Sharing.OWN:
@@ -90,15 +107,18 @@ class OutsideChanges:
 
     async def look(self, delivered: Sequence[str], logs: Collection[str]) -> None:
         """Ask the caller's machine about all but the job's results and logs."""
-        if not self._has_ended:
+        spelled = self._spellings._replace(by_row=self._by_row).distinct()
+        if not (spelled and self._has_ended):
+            self.created, self.written = set(), {}
             return
         call = self._call
         adds = sorted(self._has_ended.items(), reverse=True)
         self._spans.sort()
         self._ends = [0.0, *accumulate((end for _, end in self._spans), max)]
-        common = self._spellings._replace(by_row=()).distinct()
-        own_files = [*delivered, *self.created, *logs]
-        request = self._distinct, common, adds, own_files, self.written
+        common = self._spellings.distinct()
+        own_files = {*delivered, *self.created, *logs}
+        spelled = [s for s in spelled if s not in own_files or glob.has_magic(s)]
+        request = spelled, common, adds, [*own_files] if spelled else [], self.written
         answers, self._unchecked = await remote_work.run_on(
             call, call.ghost, changed_outside, request
         )
@@ -110,11 +130,21 @@ class OutsideChanges:
                 ]
                 for spelling, found in answer.items()
             }
+            self._changed.update(answer)
             await call.checkpoint()
-        if any(answers):
-            own = (*self._spellings.by_row, *(part.named for part in self._reply.parts))
+        self._has_shared_change = not self._changed.isdisjoint(common)
+        if self._changed:
+            own = chain(
+                self._by_row, (each.split("\0") for each in self._named if each)
+            )
             self._file_stems = {_stem(path) for paths in own for path in paths}
             self._value_stems = {_stem(value) for row in self._rows for value in row}
+
+    def concerns(self, row: int) -> bool:
+        """Return whether anything that a row spells out has changed since any add."""
+        return self._has_shared_change or not self._changed.isdisjoint(
+            self._by_row[row]
+        )
 
     def edit_for(self, record: Record, row: int) -> str:
         """Return a file for which a successful task would now read something else."""
@@ -146,7 +176,7 @@ class OutsideChanges:
 
         After a failure, the user is likely to repair that file, so a doubt won't do.
         """
-        top = self._reply.roots[-1]
+        top = self._top
         for _, change in self._of_row(record, row):
             if change.fate is ChangeKind.REWRITTEN and change.is_during_job:
                 paths = (
@@ -160,7 +190,7 @@ class OutsideChanges:
 
     def _of_row(self, record: Record, row: int) -> Iterator[tuple[str, OutsideChange]]:
         changes = self._changes.get(listed_us(record), {})
-        for spelling in self._spellings.by_row[row] if self._spellings.by_row else ():
+        for spelling in self._by_row[row] if changes else ():
             for change in changes.get(spelling, ()):
                 yield spelling, change
 

@@ -33,7 +33,7 @@ class Replacement(NamedTuple):
 
 
 class ReplacedValues:
-    """Call `note` for each of the `earlier` tasks, then `look`, and then the others."""
+    """Call `note` for each of the `earlier` tasks, and `look` before asking of rows."""
 
     def __init__(
         self, call: Call, earlier: TaskList, values: Values, history: History
@@ -49,7 +49,9 @@ class ReplacedValues:
     async def note(self, record: Record, index: int) -> None:
         """Take in an earlier task."""
         for path, version in (await self._replaced_by(record)).items():
-            self._by_path[path].append(Replacement(path, version, index))
+            replacement = Replacement(path, version, index)
+            if replacement not in self._by_path[path]:
+                self._by_path[path].append(replacement)
 
     async def _replaced_by(self, record: Record) -> dict[str, str]:
         workspace = record.needs.workspace
@@ -59,21 +61,29 @@ class ReplacedValues:
         replaced = (await self._history.replaced(record)).items()
         return {path: new for path, new in replaced if removes or new != ABSENT}
 
-    async def look(self) -> None:
-        """Ask the caller's machine where the values lead."""
+    async def look(self, rows: Iterable[int]) -> None:
+        """Ask the caller's machine where the values of some rows lead."""
         call = self._call
         if self._by_path:
-            values = list({value for row in self._values.rows for value in row})
-            self._targets = await remote_work.run_on(
+            values = list({value for row in rows for value in self._values.rows[row]})
+            targets = await remote_work.run_on(
                 call, call.ghost, existing_paths, [call.cwd, values, None]
             )
+            self._targets.update(each for each in targets.items() if each[0] != each[1])
+
+    def has_replaced_any(self, rows: Iterable[int]) -> bool:
+        """Return whether an earlier task has replaced a file that some rows name."""
+        values = self._values.rows
+        return bool(self._by_path) and any(self._at(values[row]) for row in rows)
 
     def paths_of(self, values: Iterable[str]) -> set[str]:
         """Return the paths that some values may name, as results list them."""
         paths: set[str] = set()
+        cwd = self._call.cwd
         for value in filter(None, values):
-            full = os.path.join(self._call.cwd, value)
-            path = os.path.relpath(full, self._call.cwd)
+            path = os.path.normpath(value)
+            if path.startswith(("/", "..")):
+                path = os.path.relpath(os.path.join(cwd, value), cwd)
             paths.update((path, self._targets.get(value, path)))
         return paths
 
@@ -84,7 +94,7 @@ class ReplacedValues:
         return any(not named.isdisjoint([path, *parents(path)]) for path in replaced)
 
     async def current(
-        self, task: NewTask, row: Sequence[str]
+        self, task: NewTask | Record, row: Sequence[str]
     ) -> dict[str, Replacement]:
         """Return, by value, the results of this line that a new task would be given."""
         found = {}
@@ -123,11 +133,11 @@ class ReplacedValues:
         # It may have been delivered since the new tasks' inputs were read.
         return await self._history.is_on_disk(path, version)
 
-    def _is_of_line(self, replacement: Replacement, task: NewTask) -> bool:
+    def _is_of_line(self, replacement: Replacement, task: NewTask | Record) -> bool:
         """Allow for another spelling, group or number of the value."""
-        record = self._earlier[replacement.task]
-        if (record.command, record.value) == (task.command, task.value):
+        if self._earlier.line(replacement.task) == (task.command, task.value):
             return True
+        record = self._earlier[replacement.task]
         values = self._values
         own = values_of(record)
         is_one_list = values.is_grouped or len(values.rows[0]) == 1

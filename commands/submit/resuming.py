@@ -1,39 +1,30 @@
 """Continuing an earlier map: with --resume or --remake, or after an interruption.
 
-An earlier task stands in for a new one if it has the same command, value and inputs,
-and has succeeded or is still in the queue. The job's own results do not count as
-changed inputs, although by now they are here and the command may name them, and nor
-does the map's own log. A value whose file is a result of this line is never run again
-(replaced_values.py). Any other runs again if its results are missing, except with
---resume, since scripts move results away.
+An earlier task stands in for a new one if it has the same command, value and inputs
+(comparing.py), and has succeeded or is still in the queue. A value whose file is a
+result of this line is never run again (replaced_values.py). Any other runs again if its
+results are missing, except with --resume, since scripts move results away.
 """
 
 from __future__ import annotations
 
-import glob
-import os
-from collections import defaultdict, deque
 from contextlib import contextmanager
-from hashlib import sha256
 from typing import Collection, Iterator, Mapping, Sequence
 
 from commands.adding import enqueue
 from commands.following import lookup, lost_outputs, reasons, uncollected
 from commands.following.task_list import TaskList
-from commands.inputs.directory_listing import changed_since_fetched
-from commands.inputs.history import ABSENT, History
+from commands.inputs.portions import is_long
 from commands.inputs.recipe import recipe_of, values_of
-from commands.port import remote_work
 from commands.port.call import Call
-from commands.submit.building import BuiltTasks
+from commands.submit.building import BuiltTasks, build_prepared
+from commands.submit.comparing import Comparison, in_groups, match_lines
 from commands.submit.missing_results import absent_among, results_of
-from commands.submit.outside_changes import OutsideChanges
-from commands.submit.replaced_values import ReplacedValues
+from commands.submit.preparing import PreparedCall
+from commands.submit.screening import Screening
 from commands.submit.values import Values
-from leoronic.task_options import OUTCOME, TASK_OPTIONS
 from records.compat import NamedTuple
-from records.digests import is_in_place, unsalted
-from records.needs import LargeData, Needs, StartTime, Workspace
+from records.digests import unsalted
 from records.record import (
     NO_CONTENT,
     SMALL_BYTES,
@@ -43,14 +34,8 @@ from records.record import (
     Record,
     State,
 )
-from records.submitter import Submitter
-from records.ways import Way, way_of
-
-READ_TOGETHER = 100  # tasks, whose results are read in one step
 
 _attending: set[Call] = set()  # the maps whose callers are still there
-
-_OUTCOME_FIELDS = [o.field for o in TASK_OPTIONS if o.field and o.effect is OUTCOME]
 
 
 class EarlierTasks(NamedTuple):
@@ -140,40 +125,38 @@ def _is_unattended(call: Call, label: str) -> bool:
 
 
 async def continue_from(
-    call: Call,
-    candidates: EarlierTasks,
-    built: BuiltTasks,
-    values: Values,
-    reruns_missing: bool,
-) -> Continuation:
-    """Match tasks with earlier ones. `reruns_missing`: if their results are gone."""
+    call: Call, candidates: EarlierTasks, prepared: PreparedCall, reruns_missing: bool
+) -> tuple[BuiltTasks, Continuation]:
+    """Match rows with earlier tasks, and make the tasks that may have to be added.
+
+    `reruns_missing`: a row runs again if its results are gone.
+    """
+    values = prepared.values
     earlier, outdated = await _without_other_cuts(call, candidates.tasks, values)
-    comparison = _Comparison(call, earlier, built, values)
-    lines = _Lines()
-    for start in range(0, len(earlier), READ_TOGETHER):
-        numbers = range(start, min(start + READ_TOGETHER, len(earlier)))
-        records = [earlier[number] for number in numbers]
-        await comparison.history.load_results(records)
-        for number, record in zip(numbers, records):
-            lines.add(record)
-            await comparison.note(record, number)
-            await call.checkpoint()
-    await comparison.look()
-    matches = []
-    for task in built.tasks:
-        matches.append(lines.take(task))
-        await call.checkpoint()
-    stale = await comparison.without_conversions(candidates.ended_jobs, matches)
-    await comparison.note_matches(matches)
+    comparison = Comparison(call, earlier, values)
     rows = _Rows(earlier, comparison, values)
-    for row, (task, index) in enumerate(zip(built.tasks, matches)):
-        is_stale = index is not None and stale and earlier[index].label in stale
-        await rows.decide(task, row, None if is_stale else index)
-        await call.checkpoint()
+    matches = None
+    may_split = prepared.request.may_split
+    if is_long(prepared.request):
+        screening = Screening(call, comparison, candidates.ended_jobs, reruns_missing)
+        await screening.run(prepared)
+        matches = screening.matches
+        rows.take(screening)
+        prepared = prepared._replace(
+            request=prepared.request._replace(only=screening.others)
+        )
+        may_split &= is_long(prepared.request) and await screening.are_others_new()
+    built = None
+    stale: Collection[str] = ()
+    if matches is None or not may_split:
+        whole = prepared.request._replace(wants_versions=True, may_split=False)
+        built = await build_prepared(call, prepared._replace(request=whole))
+        stale = await _compare(call, rows, built, matches, prepared, candidates)
     if rows.reused and not rows.surplus:
         comparison.outside.report()
     await rows.decide_on_missing(call, reruns_missing)
-    return Continuation(
+    built = built or await build_prepared(call, prepared)
+    return built, Continuation(
         earlier=earlier,
         reused=rows.reused,
         replaced=rows.replaced,
@@ -189,11 +172,46 @@ async def continue_from(
     )
 
 
+async def _compare(
+    call: Call,
+    rows: _Rows,
+    built: BuiltTasks,
+    matches: Sequence[int | None] | None,
+    prepared: PreparedCall,
+    candidates: EarlierTasks,
+) -> set[str]:
+    """Decide about the rows that have tasks; return the jobs that are stale.
+
+    There are `matches` if the rows have been screened.
+    """
+    comparison = rows.comparison
+    comparison.use(built.reply, built.rows, is_stored=True)
+    is_screened = matches is not None
+    if matches is None:
+        comparison.outside.add_rows(built.reply)
+        roots = built.reply.roots
+        matches = await match_lines(call, comparison.earlier, prepared, roots)
+    await comparison.note_rest(matches)
+    if not is_screened:
+        await comparison.look()
+    await comparison.replaced.look(built.rows)
+    stale = await comparison.without_conversions(candidates.ended_jobs, matches)
+    for places in in_groups(range(len(built.rows))):
+        indexes = [matches[built.rows[place]] for place in places]
+        await comparison.read(index for index in indexes if index is not None)
+        for place, index in zip(places, indexes):
+            is_stale = index is not None and comparison.labels[index] in stale
+            task = built.tasks[place]
+            await rows.decide(task, built.rows[place], None if is_stale else index)
+            await call.checkpoint()
+    return stale
+
+
 class _Rows:
     """Decides which rows of a map run. Continuation explains most attributes."""
 
     def __init__(
-        self, earlier: TaskList, comparison: _Comparison, values: Values
+        self, earlier: TaskList, comparison: Comparison, values: Values
     ) -> None:
         self.reused: dict[int, int] = {}
         self.replaced: dict[int, int] = {}
@@ -203,23 +221,30 @@ class _Rows:
         self.repeated: list[str] = []
         self.jobs: set[str] = set()
         self.protected: set[int] = set()  # the rows with converted files
-        self.results: dict[
-            int, Sequence[str]
-        ] = {}  # by row: the files that it has left
+        self.results: dict[int, Sequence[str]] = {}  # by row: what it may have lost
         self.remade: dict[str, None] = {}
         self.missing: dict[str, None] = {}
         self.irreplaceable: dict[str, None] = {}
         self._large_outputs: list[int] = []  # the rows that have one
         self._earlier = earlier
-        self._comparison = comparison
+        self.comparison = comparison
         self._values = values
+
+    def take(self, screening: Screening) -> None:
+        """Take in the rows that need no further comparison."""
+        self.reused = screening.reused
+        self.results = screening.absent
+        self.protected.update(screening.converted)
+        for converted in screening.converted.values():
+            self.converted.update(converted)
+        self.jobs.update(map(self.comparison.labels.__getitem__, self.reused.values()))
 
     async def decide(self, task: NewTask, row: int, index: int | None) -> None:
         """Take in a row, and the earlier task with the same line if there is one."""
         record = None if index is None else self._earlier[index]
         change: str | None = ""
         if index is not None and record is not None:
-            change = await self._comparison.change_for(record, index, task, row)
+            change = await self.comparison.change_for(record, index, task.needs, row)
         if record is None or record.state not in UNFINISHED or change is not None:
             converter = await self._converter(task, row, index, change is None)
             if converter is not None:
@@ -231,7 +256,7 @@ class _Rows:
         if change is None:
             self.reused[row] = index
             is_done = record.state is State.DONE
-            paths = await self._comparison.left_by(index, record) if is_done else ()
+            paths = await results_of(self.comparison.history, record) if is_done else ()
             if reasons.detail(record).get("out", NO_CONTENT).size > SMALL_BYTES:
                 self._large_outputs.append(row)
             if paths:
@@ -247,7 +272,7 @@ class _Rows:
         """After the last `decide`: deal with the results and outputs that are gone."""
         absent = await absent_among(call, set().union(*self.results.values()))
         for row, paths in self.results.items():
-            names = [self._comparison.outside.name_of(p) for p in paths if p in absent]
+            names = [self.comparison.outside.name_of(p) for p in paths if p in absent]
             if names:
                 self._on_missing(row, names, reruns)
             await call.checkpoint()
@@ -273,7 +298,7 @@ class _Rows:
         self, task: NewTask, row: int, index: int | None, is_same: bool
     ) -> int | None:
         """Return the earlier task whose result a row must not be run on."""
-        comparison = self._comparison
+        comparison = self.comparison
         replaced = comparison.replaced
         values = self._values.rows[row]
         found = await replaced.current(task, values)
@@ -336,39 +361,12 @@ async def warn_of_regrouping(call: Call, earlier: TaskList, values: Values) -> N
         await call.checkpoint()
 
 
-def _line_of(task: Record | NewTask) -> bytes:
-    line = f"{task.command}\0{task.value}".encode("utf-8", "surrogatepass")
-    return sha256(line).digest()[:16]
-
-
-class _Lines:
-    """Numbers tasks, and finds them again by a hash of their command and value."""
-
-    def __init__(self) -> None:
-        self._first: dict[bytes, int] = {}
-        self._others: dict[bytes, deque[int]] = defaultdict(deque)
-        self._count = 0
-
-    def add(self, record: Record) -> None:
-        line = _line_of(record)
-        if self._first.setdefault(line, self._count) != self._count:
-            self._others[line].append(self._count)
-        self._count += 1
-
-    def take(self, task: NewTask) -> int | None:
-        """Return the first number for a task's line that has not been taken yet."""
-        line = _line_of(task)
-        if line in self._first:
-            return self._first.pop(line)
-        return self._others[line].popleft() if self._others.get(line) else None
-
-
 async def new_tasks(
-    call: Call, tasks: list[NewTask], continuation: Continuation, label: str
+    call: Call, built: BuiltTasks, continuation: Continuation, label: str
 ) -> list[NewTask]:
     """Return the tasks that have to be added to the job with this label."""
     new = []
-    for row, task in enumerate(tasks):
+    for row, task in zip(built.rows, built.tasks):
         index = continuation.replaced.get(row)
         previous = None if index is None else continuation.earlier[index]
         if previous is not None and previous.label == label:
@@ -378,213 +376,3 @@ async def new_tasks(
         if previous is not None:
             await call.checkpoint()
     return new
-
-
-class _Comparison:
-    """Compares the inputs of earlier tasks with those of a new map's tasks."""
-
-    def __init__(
-        self, call: Call, earlier: TaskList, built: BuiltTasks, values: Values
-    ) -> None:
-        self._earlier = earlier
-        self._reply = built.reply
-        self._rows = values.rows
-        self._call = call
-        self._versions = built.reply.versions
-        self.history = History(call, call.ghost, built.reply)
-        self._sources = set(values.sources)
-        self._values = {os.path.normpath(v) for row in values.rows for v in row}
-        self._produced: dict[str, list[str]] = defaultdict(list)  # versions, by path
-        self._left: dict[int, Sequence[str]] = {}  # by the index of a delivered task
-        self._results: set[str] = set()  # of the tasks that match rows
-        self._fetched: dict[str, set[str]] = {}  # by job: files that have changed since
-        self._logs = set(built.reply.logs)  # of this map, and of the earlier ones
-        self._jobs: set[str] = set()  # the labels of the earlier tasks
-        self._roots = built.reply.roots
-        self._indexes = built.reply.indexes
-        self.outside = OutsideChanges(call, built.reply, values.rows)
-        self.replaced = ReplacedValues(call, earlier, values, self.history)
-
-    async def note(self, record: Record, index: int) -> None:
-        """Take in an earlier task."""
-        self._jobs.add(record.label)
-        recipe = recipe_of(record.needs)
-        self._logs.update(recipe.logs if recipe else ())
-        self.outside.note(record)
-        await self.replaced.note(record, index)
-        for path, version in (await self.history.results(record) or {}).items():
-            self._produced[path].append(version)
-        if (
-            record.state is State.DONE
-            and record.key not in self._call.core.deliveries.away
-        ):
-            self._left[index] = tuple(await results_of(self.history, record))
-
-    async def left_by(self, index: int, record: Record | None = None) -> Sequence[str]:
-        """Return the files that an earlier task has left at home."""
-        if index in self._left:
-            return self._left[index]
-        return await results_of(self.history, record or self._earlier[index])
-
-    async def look(self) -> None:
-        """After the last `note`, ask the caller's machine what has changed."""
-        call = self._call
-        jobs = sorted(self._jobs)
-        changed = await remote_work.run_on(
-            call, call.ghost, changed_since_fetched, jobs
-        )
-        own = {os.path.join(root, p) for p in self._produced for root in self._roots}
-        own |= self.outside.created
-        self._logs = self._unnamed_logs()
-        self._fetched = {job: set(changed[job]) - own - self._logs for job in jobs}
-        await self.outside.look([p for p in self._produced if p[0] == "/"], self._logs)
-        await self.replaced.look()
-
-    async def note_matches(self, matches: Sequence[int | None]) -> None:
-        """Take in the tasks that match rows; `_Rows` deals with their missing results.
-
-        To them, an older task's result is an input, as in `test -e out || convert`.
-        """
-        has_any = self._produced or self.outside.created or self.outside.written
-        for index in matches if has_any else ():
-            if index is not None:
-                self._results.update(await self.left_by(index))
-            await self._call.checkpoint()
-
-    def _unnamed_logs(self) -> set[str]:
-        if not self._logs:
-            return set()
-        reply = self._reply
-        inside = (path for part in (reply.shared, *reply.parts) for path in part.named)
-        named = {f"{root}/{path}" for path in inside for root in self._roots}
-        spelled = set(reply.spellings.shared).union(*reply.spellings.by_row)
-        return {log for log in self._logs - named if glob.escape(log) not in spelled}
-
-    async def without_conversions(
-        self, jobs: Collection[str], matches: Sequence[int | None]
-    ) -> set[str]:
-        """Return those of some jobs that match rows, but replaced no value's file."""
-        has_converted: dict[str, bool] = {}
-        for row, index in enumerate(matches if jobs else ()):
-            record = None if index is None else self._earlier[index]
-            if record and record.label in jobs and not has_converted.get(record.label):
-                has_converted[record.label] = bool(
-                    await self.replaced.is_converter(record, self._rows[row])
-                    or self.rewritten_outside(record, row)
-                )
-            await self._call.checkpoint()
-        return {job for job, has in has_converted.items() if not has}
-
-    def rewritten_outside(self, record: Record, row: int) -> str:
-        """Return a value's file outside the directory that its task has rewritten."""
-        path = self.outside.rewritten_value(record, row)
-        # What a view has fetched, no task could change.
-        is_users = path in self._fetched[record.label] and not _ran_at_home(record)
-        is_over = record.state in (State.DONE, State.FAILED)
-        return path if is_over and not is_users else ""
-
-    async def has_new_value(
-        self, record: Record, row: int, besides: Collection[str]
-    ) -> bool:
-        """Return whether another of the files that a row's values name has changed."""
-        if len(self._rows[row]) == 1:
-            return False
-        paths = self.replaced.paths_of(self._rows[row]).difference(besides)
-        changes = await self.history.changes(record, self._indexes[row]) or ()
-        edit = self.outside.edit_for(record, row)
-        if not paths.isdisjoint(self.replaced.paths_of([edit])):
-            return True
-        return not all(
-            [await self._is_expected(p) for p in paths.intersection(changes)]
-        )
-
-    async def change_for(
-        self, record: Record, index: int, task: NewTask, row: int
-    ) -> str | None:
-        """Return None if a task stands in for a new one; else a changed file, or ''."""
-        if record.state is State.DONE:
-            is_equal = _meaning(record.needs) == _meaning(task.needs)
-        else:
-            is_equal = _without_inputs(record.needs) == _without_inputs(task.needs)
-        if record.state in (State.FAILED, State.DELETED) or not is_equal:
-            return ""
-        edit = self.outside.edit_for(record, row) if record.state is State.DONE else ""
-        edit = edit or next(iter(self._fetched[record.label]), "")
-        edit = edit or await self._edit_of_replaced(record)
-        edit = edit or await self._removed_older_result(record)
-        if edit:
-            return self.outside.shown([edit])
-        undone = await self.replaced.undone(index, self._rows[row])
-        if undone or record.needs.files == task.needs.files:
-            return undone or None
-        changes = await self.history.changes(record, self._indexes[row])
-        for path in changes or ():
-            if not await self._is_expected(path):
-                return path
-        return "" if changes is None else None
-
-    async def _edit_of_replaced(self, record: Record) -> str:
-        """Return a file outside that a task has replaced, if it has changed since."""
-        replaced = await self.history.replaced(record) if record.brought else {}
-        for path, version in replaced.items():
-            if path[0] == "/" and version != ABSENT:
-                if not await self.history.is_on_disk(path, version):
-                    if not await absent_among(self._call, [path]):
-                        return path
-        return ""
-
-    async def _removed_older_result(self, record: Record) -> str:
-        """Return a file outside that a task has found already made, if it is gone."""
-        made = self._produced, self.outside.created, self.outside.written
-        paths = [
-            path
-            for path, _, is_result in record.needs.targets
-            if is_result and record.state is State.DONE
-            if not (path in self._results or path in self._reply.outside_results)
-            if any(path in each for each in made)
-        ]
-        return min(await absent_among(self._call, paths), default="")
-
-    async def _is_expected(self, path: str) -> bool:
-        """Return whether an input differs only because of the map itself."""
-        version = self._versions.get(path, ABSENT)
-        produced = self._produced.get(path, [])
-        if version in produced or version in self._sources:
-            return True
-        if any(f"{root}/{path}" in self._logs for root in self._roots):
-            return True
-        for each in produced if is_in_place(version) else ():
-            if await self.history.is_current(path, each):
-                return True
-        # A result has been moved away, or a file has become a value.
-        return version == ABSENT and (path in self._results or path in self._values)
-
-
-def _without_inputs(needs: Needs) -> Needs:
-    workspace = needs.workspace or Workspace()
-    kept = Workspace(
-        stdin=unsalted(workspace.stdin), env=workspace.env, mirror=workspace.mirror
-    )
-    start = StartTime(needs.start.text) if needs.start else None
-    needs = needs._replace(typed="", merges_output=False, start=start, data=LargeData())
-    needs = needs._replace(halt=bool(needs.halt), targets=())
-    return needs._replace(files=(), workspace=kept, submitter=_lasting(needs.submitter))
-
-
-def _ran_at_home(record: Record) -> bool:
-    run = record.runs.get(record.telling_run() or "")
-    return run is not None and way_of(run.detail) is Way.LOCAL
-
-
-def _lasting(submitter: Submitter | None) -> Submitter:
-    """Return what a new shell must not change: options, and the variables in use."""
-    given = submitter or Submitter()
-    return Submitter(programs=given.programs, variables_read=given.variables_read)
-
-
-def _meaning(needs: Needs) -> object:
-    """Return the part of a task's needs that can affect its results."""
-    variables = _lasting(needs.submitter).variables_read
-    chosen = [getattr(needs, field) for field in _OUTCOME_FIELDS]
-    workspace = _without_inputs(needs).workspace
-    return needs.after, needs.results, workspace, variables, chosen

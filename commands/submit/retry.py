@@ -314,7 +314,8 @@ async def _renew(
             variables_read=submitter.variables_read,
             serves_views=now.serves_views and submitter.serves_views,
         )
-    history = History(call, node, reply)
+    history = History(call, node)
+    history.use(reply)
     recipe = Recipe(group.no_send, group.sends, (), group.is_grouped)
     changed: list[str] = []
     for record, index in zip(records, reply.indexes):

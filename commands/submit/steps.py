@@ -111,8 +111,8 @@ def _say(call: Call, message: str) -> None:
         call.err(message)
 
 
-async def print_dry_run(call: Call, built: BuiltTasks, rows: Iterable[int]) -> None:
-    """Print the ways in which the tasks would run, and their commands and files."""
+async def print_dry_run(call: Call, built: BuiltTasks, places: Iterable[int]) -> None:
+    """Print the ways in which some of the tasks would run, their commands and files."""
     ways = {}
     if built.tasks:
         ways = await machine_check.able_ways(call, built.tasks[0].needs)
@@ -123,7 +123,7 @@ async def print_dry_run(call: Call, built: BuiltTasks, rows: Iterable[int]) -> N
     def command_of(task: NewTask) -> str:
         return task.needs.typed if is_typed and task.needs.typed else task.command
 
-    commands = ((row, command_of(built.tasks[row])) for row in rows)
+    commands = ((place, command_of(built.tasks[place])) for place in places)
     await call.print_all(report.dry_run(built.chosen, commands))
 
 

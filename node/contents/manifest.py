@@ -25,6 +25,7 @@ from typing import BinaryIO, Callable, Iterable, Iterator, Mapping, Sequence, Un
 
 from node.contents.references import ManifestOutline
 from node.disk import PIECE_BYTES
+from records.checks import mapping
 from records.compat import NamedTuple
 
 MAGIC = b"leoronic manifest 1\n"
@@ -329,6 +330,27 @@ def outline_of(source: Source, paths: Sequence[str] | None = None) -> ManifestOu
 def read_outline(outline: ManifestOutline) -> Manifest:
     """Return the entries of an outline, as a manifest that has no bytes."""
     return _parse(b"", outline.tail[:-TRAILER_BYTES], outline.size - len(outline.tail))
+
+
+def read_files(source: Source | ManifestOutline) -> list[Entry]:
+    """Return a manifest's entries except directories; outside, with absolute paths.
+
+    This is much quicker than reading it, but does not check that they form a tree.
+    """
+    if isinstance(source, ManifestOutline):
+        index, inline_end = source.tail[:-TRAILER_BYTES], source.size - len(source.tail)
+    else:
+        index, inline_end = _read_index(source)
+    directory = [Kind.DIRECTORY.value]
+    try:
+        fields = mapping(json.loads(index.decode("ascii")))
+        inside, outside = (
+            [_entry(r, inline_end) for r in _list(rows) if _list(r)[1:2] != directory]
+            for rows in (fields.get("entries"), fields.get("outside", []))
+        )
+    except (ValueError, RecursionError) as error:
+        raise BadManifest(f"a list of files is damaged: {error!s:.200}") from None
+    return inside + [entry._replace(path="/" + entry.path) for entry in outside]
 
 
 def _parse(source: Source, index: bytes, inline_end: int) -> Manifest:

@@ -28,10 +28,9 @@ from node.workspace.earlier_results import ReceivedResults
 from node.workspace.layout import Layout
 from node.workspace.reusable_workspaces import ReusableWorkspaces
 from node.workspace.run_directory import RunDirectory
-from node.workspace.snapshot import MANIFEST_NAME
 from records.checks import mapping, sequence, string
 from records.ended import Lack
-from records.needs import File, parse_file
+from records.needs import MANIFEST_NAME, File, parse_file
 from records.submitter import MISSES_MAX
 from records.ways import Way
 

@@ -31,11 +31,16 @@ from records.digests import IN_PLACE_PREFIX, SALT_CHARS, is_in_place, unsalted
 MARK_BYTES = 4096  # before each cut, by which a longer file is known to be the same
 
 
-def reference_in_place(node: str, path: str, stamp: Stamp) -> Reference:
-    """Describe a file on the node with a lasting id. Its name has no salt yet."""
+def name_in_place(node: str, path: str, stamp: Stamp) -> str:
+    """Name a file on the node with a lasting id. The name has no salt yet."""
     # Disks with coarse times, such as exFAT, number their files anew at each mount.
     inode = 0 if is_coarse(stamp.changed_ns) else stamp.inode
-    digest = _name_of(node, path, inode, *stamp[:3])
+    return _name_of(node, path, inode, *stamp[:3])
+
+
+def reference_in_place(node: str, path: str, stamp: Stamp) -> Reference:
+    """Describe a file by its `name_in_place`."""
+    digest = name_in_place(node, path, stamp)
     return Reference(digest, "", path, stamp.reduced(), stamp.reduced(), seen="")
 
 

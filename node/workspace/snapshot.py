@@ -52,12 +52,11 @@ from node.contents.permissions import with_audience
 from node.errors import InputError
 from node.workspace.loading import load_manifest
 from records.compat import NamedTuple
-from records.needs import File, Layer, Needs
+from records.needs import MANIFEST_NAME, File, Layer, Needs
 
 if TYPE_CHECKING:
     from node.workspace.inputs_in_place import InputsInPlace
 
-MANIFEST_NAME = "(inputs)"  # stands in `Needs.files` where a file's name would
 OWN_PATHS_MAX = 32  # that a record lists; a task with more gets its own manifest
 BUNDLE_BYTES = LARGE_BYTES  # a node that runs one task fetches its whole bundle
 BUNDLE_ENTRIES = 256

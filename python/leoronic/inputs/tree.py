@@ -124,6 +124,7 @@ class Tree:
         self._top_names: set[str] | None = None
         self._listings: dict[str, list[str]] = {}
         self._directories: dict[str, os.stat_result] = {}
+        self._reached: dict[str, os.stat_result] = {}  # directories that need no `via`
         self._real_directories = {"": self.top}
         self._remote: RemoteMounts | None = None
 
@@ -191,8 +192,7 @@ class Tree:
 
     def locate(self, path: str) -> Location:
         """Follow a path as the kernel would. Raises Outside."""
-        names = deque(self.relative(path).split("/"))
-        here = Location("", self._status, [])
+        here, names = self._start_of(self.relative(path))
         hops = 0
         while names and hops <= LINK_HOPS_MAX:
             name = names.popleft()
@@ -219,7 +219,16 @@ class Tree:
                 if child in self.unexamined:
                     return Location(child, None, [*here.via, here.path])
             here = Location(child, status, here.via)
+            if not here.via and stat.S_ISDIR(status.st_mode):
+                self._reached[child] = status
         return here if hops <= LINK_HOPS_MAX else here._replace(status=None)
+
+    def _start_of(self, path: str) -> tuple[Location, deque[str]]:
+        """Return a known directory on the way to a path, and the names from there."""
+        parent, _, name = path.rpartition("/")
+        if parent in self._reached:
+            return Location(parent, self._reached[parent], []), deque([name])
+        return Location("", self._status, []), deque(path.split("/"))
 
     def _parent(self, here: Location) -> Location:
         if not here.path:

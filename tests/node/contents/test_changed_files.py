@@ -121,7 +121,7 @@ class Sequence:
         for base in job.digest, job.unsent:
             assert delivery.is_as_given(base, self.path, status) == is_equal
         site = SimpleNamespace(contents=self.store, lasting_id="node")
-        is_skipped = has_version(site, [*os.path.split(self.path), job.digest])
+        is_skipped = has_version(site, *os.path.split(self.path), job.digest)
         assert is_skipped == (is_alike if self.hides_edits else is_equal)
         for digest in job.digest, job.result:
             try:

@@ -1,0 +1,185 @@
+"""Reading what a call's options and its shell say about all of its tasks."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Sequence
+
+from commands.adding import fields
+from commands.adding.options import Options
+from commands.bash.placeholders import Fields, PlaceholderError, RowKind, Template
+from commands.inputs.copy_plan import Copying
+from commands.inputs.input_request import InputRequest
+from commands.port.call import Call
+from commands.port.errors import UsageError
+from commands.port.wording import quoted
+from commands.software.survey import Shell
+from commands.submit import machine_check, stdin
+from commands.submit.values import Row, Values, parse_aside
+from commands.submit.variables import describe_shell
+from records.compat import NamedTuple
+from records.needs import Needs, Workspace
+from records.record import NewTask
+from records.submitter import NODE, Submitter
+
+
+class PreparedCall(NamedTuple):
+    """All that is known about the tasks of a call before their files are chosen."""
+
+    values: Values
+    request: InputRequest
+    model: NewTask  # without a command, a submitter and the chosen files
+    from_options: Submitter | None  # the part of the submitter that the options decide
+
+    def with_rows(self, rows: Sequence[Row]) -> PreparedCall:
+        """Return the same call with other values."""
+        return self._replace(
+            values=self.values._replace(rows=rows),
+            request=self.request._replace(rows=rows),
+        )
+
+
+def home_of(call: Call, options: Options) -> str:
+    """Return the node and the directory that results are delivered to."""
+    call.path(".")  # Raises if the directory is gone.
+    return f"{call.ghost or call.core.me.node_id}:{options.get('--home', call.cwd)}"
+
+
+async def prepare(call: Call, options: Options, values: Values) -> PreparedCall:
+    """Check a call, and store its standard input. No other file is read."""
+    home = home_of(call, options)
+    needs = await options.needs(call)
+    variables = await options.variables(call)
+    env = tuple(f"{name}={value}" for name, value in variables.items())
+    workspace = Workspace(
+        env=env, mirror="--mirror" in options, umask=call.caller.umask
+    )
+    fields.check_needs(needs._replace(workspace=workspace))
+    fields.check_command(values.command)
+    needs = needs._replace(start=await options.start_time(call))
+    await template_of(call, values, ())  # refuses a mistake
+    given = await _stdin(call, options, values.command)
+    shell = await _shell(call, options, values.command, needs, variables)
+    request = (await _input_request(call, options, values, needs))._replace(
+        variables=variables, stdin=given.text, shell=shell
+    )
+    workspace = workspace._replace(stdin=given.file.digest if given.file else "")
+    needs = needs._replace(
+        files=(given.file,) if given.file else (),
+        workspace=workspace,
+        merges_output=_merges_output(call, options),
+    )
+    own = None if shell is None else _submitter_from_options(call, options, needs)
+    return PreparedCall(values, request, NewTask("", needs, home=home), own)
+
+
+async def _shell(
+    call: Call, options: Options, command: str, needs: Needs, variables: dict[str, str]
+) -> Shell | None:
+    """Describe the caller's shell, unless the tasks use the nodes as they are."""
+    if "--staged" in options:
+        return Shell()  # The pool's folder describes it.
+    if options.uses_nodes_as_they_are:
+        return None
+    sends_variables = not machine_check.is_for_untrusted(needs)
+    return await describe_shell(call, command, sends_variables, variables)
+
+
+def _merges_output(call: Call, options: Options) -> bool:
+    """Return whether the call prints the tasks' stdout and stderr into one file."""
+    waits = options.verb in ("run", "map") and "--no-wait" not in options
+    return waits and call.caller.has_one_output and "--everywhere" not in options
+
+
+async def _input_request(
+    call: Call, options: Options, values: Values, needs: Needs
+) -> InputRequest:
+    placeholders = values.fields or Fields()
+    has_log = options.verb == "map" and call.caller.has_variables
+    return InputRequest(
+        directory=call.cwd,
+        commands=[values.command],
+        rows=values.rows,
+        is_map=values.fields is not None,
+        columns=placeholders.columns,
+        names=placeholders.names,
+        row_kind=placeholders.kind,
+        other_values=[piece.name for piece in values.pieces[:1]],
+        sends=options.all("--send"),
+        no_send="--no-send" in options,
+        has_after=bool(needs.after),
+        is_dry_run="--dry-run" in options,
+        staged=options.get("--staged"),
+        can_mount=await machine_check.can_mount(call, call.ghost),
+        umask=call.caller.umask,
+        shell_pid=(await call.caller.variable("BASHPID") or "") if has_log else "",
+        copying=_copying(options),
+        trusts_views=_trusts_views(call, options, needs),
+    )
+
+
+def _trusts_views(call: Call, options: Options, needs: Needs) -> bool:
+    """Return whether the task can count on a view for the files that it is not sent.
+
+    A view needs the caller's machine. Only a `run` without conditions, resources or a
+    start time is sure to start soon, while its caller is still there.
+    """
+    if options.verb != "run" or options.get("--programs") == NODE:
+        return False
+    is_plain = not (needs.conditions or needs.resources or needs.start)
+    return is_plain and machine_check.has_full_view(call, needs)
+
+
+def _copying(options: Options) -> Copying:
+    """Return whether the call copies large inputs, or has them read in place."""
+    if options.verb == "submit" or options.uses_nodes_as_they_are:
+        if "--no-copy" in options:
+            other = "--everywhere" if "--everywhere" in options else "--no-send"
+            raise UsageError(f"--no-copy does not work with {other}. Give only one")
+        return Copying.ALWAYS
+    if "--no-copy" in options:
+        return Copying.NEVER
+    if options.verb == "add" or "--no-wait" in options or "--at" in options:
+        return Copying.OR_REFUSE
+    return Copying.SHARED_IF_THEY_FIT if options.verb == "map" else Copying.IF_THEY_FIT
+
+
+def _submitter_from_options(call: Call, options: Options, needs: Needs) -> Submitter:
+    """Return the part of the tasks' submitter that the options decide."""
+    return Submitter(
+        programs=options.get("--programs"),
+        is_for_one_machine=machine_check.is_for_one_machine(call.core, needs),
+        may_repeat=needs.retries > 0 or "--retries" not in options,
+    )
+
+
+async def _stdin(call: Call, options: Options, command: str) -> stdin.Stdin:
+    if await stdin.is_wanted(call, options, command):
+        if "--dry-run" not in options:
+            return await stdin.store(call)
+        call.err("standard input would be sent")
+    return stdin.Stdin()
+
+
+async def template_of(call: Call, values: Values, roots: Sequence[str]) -> Template:
+    """Parse a command, in which paths into `roots` are to lead to the workspace."""
+    parse = partial(Template, values.command, values.fields, roots)
+    try:
+        return await parse_aside(call, values.command, parse)
+    except PlaceholderError as error:
+        raise UsageError(str(error)) from None
+
+
+def fill(template: Template, number: int, row: Sequence[str]) -> str:
+    """Return the command of a row, or refuse it."""
+    try:
+        command = template.fill(number, row)
+        fields.check_command(command)
+    except (PlaceholderError, UsageError) as error:
+        place = f"value {number}, {quoted(' '.join(row))}: " if row else ""
+        if template.fields.kind is RowKind.GROUP and isinstance(error, UsageError):
+            raise UsageError(
+                f"the command of task {number} is too long. Give a smaller --max-args"
+            ) from None
+        raise UsageError(f"{place}{error}") from None
+    return command
