@@ -340,7 +340,8 @@ class Core(Node):
         self.scheduler.on_change(record, old, new, self.now)
         self.replicas.on_change(record, is_gone=new is None)
         self.deliveries.on_change(record, is_gone=new is None)
-        self.readers.on_change(record)
+        if new is not None or old in UNFINISHED:  # Otherwise it may be a stub.
+            self.readers.on_change(record)
         for listener in self.listeners:
             listener(record, old, new)
         self.unbounded.on_change(record, new)
@@ -381,10 +382,10 @@ class Core(Node):
     def _follow_start_time(
         self, record: Record, old: State | None, new: State | None
     ) -> None:
-        if record.needs.start is None:
-            return
         scheduler = self.scheduler
         if scheduler.countdowns is None:
+            if record.needs.start is None:
+                return
             from cluster.scheduling.countdowns import Countdowns
 
             scheduler.countdowns = Countdowns(

@@ -25,6 +25,20 @@ class Purged:
         i = bisect_right(known, [n, NUMBER_MAX])
         return i > 0 and n <= known[i - 1][1]
 
+    def gaps(self, writer: str, some: Iterable[Sequence[int]]) -> list[tuple[int, int]]:
+        """Return the parts of some intervals of a writer that are not purged."""
+        known = self.intervals.get(writer, [])
+        gaps = []
+        for low, high in some:
+            place = max(bisect_right(known, [low, NUMBER_MAX]) - 1, 0)
+            while place < len(known) and known[place][0] <= high:
+                start, end = known[place]
+                gaps += [(low, start - 1)] if low < start else []
+                low = max(low, end + 1)
+                place += 1
+            gaps += [(low, high)] if low <= high else []
+        return gaps
+
     def add(self, writer: str, added: Iterable[Sequence[int]]) -> None:
         """Add intervals of a writer; those that touch become one."""
         before = self.intervals.get(writer, [])

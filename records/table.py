@@ -7,8 +7,9 @@ from itertools import chain, islice
 from struct import Struct
 from typing import Iterator, Mapping, TypeVar, overload
 
-from records.encoding import decode, text_of
+from records.encoding import decode, parse_home, parse_label, string_field, text_of
 from records.folding import MODEL_BYTES, Folder, compress, expand
+from records.keys import hash64
 from records.record import Record, State, derive
 
 T = TypeVar("T")
@@ -68,6 +69,25 @@ class Records(Mapping[str, Record]):
 
     def __iter__(self) -> Iterator[str]:
         return chain(self.packed, self.live)
+
+    def stub(self, key: str) -> Record:
+        """Return a live record, or else only what tells a packed one's place.
+
+        That is its key, order, state, hash, id, job, first try and home. Unpacking all
+        of it takes ten times as long.
+        """
+        if key in self.live:
+            return self.live[key]
+        order, _, state = self.head(key)
+        text = self.text(key)
+        record = Record(key, order)
+        record.state = state
+        record.digest = hash64(text)
+        record.name, record.origin = string_field(text, "id"), string_field(text, "re")
+        label, home = string_field(text, "label"), string_field(text, "home")
+        record.label = parse_label(label) if label else record.label
+        record.home = parse_home(home) if home else record.home
+        return record
 
     def text(self, key: str) -> str:
         """Return a record as its JSON text."""

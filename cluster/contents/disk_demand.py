@@ -47,7 +47,7 @@ class DiskDemand:
 
     def on_change(self, record: Record, new: State | None) -> None:
         """Follow one change of the queue."""
-        if record.setbacks:
+        if record.setbacks or (new is None and record.label in self.results):
             self._follow_result(record, is_gone=new is None)
         submitter = record.needs.submitter
         if not (submitter and record.needs.disks):

@@ -137,7 +137,7 @@ class DueResults:
         self._changed[home] = None
 
     def _follow_blocked(self, record: Record) -> None:
-        if not record.setbacks:
+        if not (record.setbacks or record.home in self._blocked):
             return
         jobs = self._blocked.setdefault(record.home, {})
         blocked = jobs.setdefault(record.label, _BlockedResults())

@@ -61,20 +61,19 @@ class Traces:
         """Follow one change of the queue."""
         submitter = record.needs.submitter
         label = record.label
-        if submitter is None:
+        known = self._traces.get(label)
+        is_dropped = new is None and known is not None and known.task == record.key
+        if submitter is None and not is_dropped:
             return
         before = self._needed(label)
         step = (new in UNFINISHED) - (old in UNFINISHED)
-        for counter, key in (self._unfinished, label), (self._callers, submitter.node):
-            counter[key] += step
-            if not counter[key]:
-                del counter[key]
-        known = self._traces.get(label)
-        if new is None and known is not None and known.task == record.key:
+        if submitter is not None:
+            self._count(label, submitter.node, step)
+        if is_dropped:
             del self._traces[label]
             self.outgrown.discard(label)
             self.amended.pop(label, None)
-        elif new is not None and label:
+        elif new is not None and label and submitter is not None:
             self._learn(record, submitter.node)
         after = self._needed(label)
         if after != before:
@@ -82,6 +81,12 @@ class Traces:
                 self.on_demand(trace, trace is after)
             if after is not None:
                 self.on_trace(after.content)
+
+    def _count(self, label: str, caller: str, step: int) -> None:
+        for counter, key in (self._unfinished, label), (self._callers, caller):
+            counter[key] += step
+            if not counter[key]:
+                del counter[key]
 
     def _learn(self, record: Record, caller: str) -> None:
         for run in record.runs.values():

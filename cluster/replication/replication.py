@@ -156,7 +156,7 @@ class Replication:
             self.living.pop(key, None)
         if not self.boxes:
             return
-        for box in self._recipients(record):
+        for box in self.boxes.values() if is_gone else self._recipients(record):
             if is_gone:
                 box.drop(key)
             elif not (self.source and self.hears(box.peer, self.source)):

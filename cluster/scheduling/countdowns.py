@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
+from functools import lru_cache
 from typing import Callable, Iterable, Mapping
 
 from cluster.frames import COUNTS_MAX, Facts, StartCount
@@ -29,6 +30,11 @@ from records.record import Record, State
 SAVE_S = 600.0  # a power cut delays a task by this much more than it lasts
 REPORT_S = 0.5  # the least time between two reports
 NEWS_S = 1.0  # a smaller correction is not reported
+
+
+@lru_cache(maxsize=1)
+def _shared(start: StartTime) -> StartTime:
+    return start
 
 
 class Countdown:
@@ -53,6 +59,7 @@ class Countdowns:
         self._counts: dict[str, Countdown] = {}  # of waiting tasks, by StartTime.name
         self._reached: set[str] = set()
         self._tasks: Counter[str] = Counter()  # how many in the queue have each
+        self._start_of: dict[str, StartTime] = {}  # by key
         self._by_wall: dict[str, float] = {}  # when the wall clock says that it is due
         # By writer: its report, and when that arrived.
         self._heard: dict[str, tuple[Mapping[str, StartCount], float]] = {}
@@ -69,9 +76,14 @@ class Countdowns:
         return start.delay_s if count is None else max(count.due - self._owner.now, 0.0)
 
     def on_change(self, record: Record, old: State | None, new: State | None) -> None:
-        """Follow one change of a task that has a start time."""
-        start = record.needs.start
-        assert start is not None
+        """Follow one change of the queue."""
+        start = record.needs.start or self._start_of.get(record.key)
+        if start is None:
+            return
+        if new is None:
+            del self._start_of[record.key]
+        else:
+            self._start_of.setdefault(record.key, _shared(start))
         name = start.name
         self._tasks[name] += (old is None) - (new is None)
         if record.runs:

@@ -329,20 +329,24 @@ class Verdicts:
 
     def __init__(self, on_news: Callable[[Record, list[str] | None], None]) -> None:
         self._jobs: dict[Hashable, Findings] = {}
+        self._job_of_task: dict[str, Hashable] = {}  # by key, if it has findings
         # The findings that have unchecked tasks.
         self._checking: dict[Findings, None] = {}
         self._on_news = on_news
 
     def on_change(self, record: Record, is_gone: bool) -> None:
         """Follow one change of the queue."""
-        if record.needs.submitter is None:
+        has_blame = any(run.evidence.blame for run in record.runs.values())
+        if has_blame and record.needs.submitter is not None:
+            self._job_of_task[record.key] = _job_of(record)
+        elif not (is_gone and record.key in self._job_of_task):
             return
-        if not any(run.evidence.blame for run in record.runs.values()):
-            return
-        findings = self._jobs.setdefault(_job_of(record), Findings())
+        job = self._job_of_task[record.key]
+        findings = self._jobs.setdefault(job, Findings())
         before = findings.restrictions
         affected = list(findings.unchecked)
         if is_gone:
+            del self._job_of_task[record.key]
             findings.task_keys.discard(record.key)
             findings.unchecked.pop(record.key, None)
         else:
@@ -352,7 +356,7 @@ class Verdicts:
         if findings.unchecked:
             self._checking[findings] = None
         if not findings.task_keys:
-            del self._jobs[_job_of(record)]
+            del self._jobs[job]
         is_general = findings.restrictions != before or not findings.task_keys
         self._on_news(record, None if is_general else affected)
 

@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from cluster.core import Core
 
 ANSWER_S = 2.0  # for each comrade
+TOGETHER = 100  # tasks that are removed in one step
 
 
 async def clean(call: Call) -> int:
@@ -47,21 +48,19 @@ async def clean(call: Call) -> int:
         keys, by_id = _all_tries(core, await matches(call, words, problems))
     if "force" not in options:
         keys = await _without_watched(call, await _without_unread(call, keys))
-    for key in dict.fromkeys(keys):
+    keys = list(dict.fromkeys(keys))
+    for start in range(0, len(keys), TOGETHER):
         await call.checkpoint()
-        record = core.queue.records.get(key)
-        if record is None:
-            continue
-        if record.state in UNFINISHED or record.living():
-            if not is_all:
-                advice = f"To stop it, type: leoronic_del_task {record.shown}"
-                problems.append(f"{title(record)} has not finished. {advice}")
-            continue
-        objection = _objection(core, record, key in by_id, "force" in options)
-        if objection:
-            problems.append(f"{title(record)} was kept, because {objection}")
-        else:
-            core.queue.purge([key], [record])
+        removed = []
+        for key in filter(
+            core.queue.records.__contains__, keys[start : start + TOGETHER]
+        ):
+            problem = _problem(core, key, key in by_id, "force" in options)
+            if not problem:
+                removed.append(key)
+            elif not (is_all and key in core.queue.records.live):
+                problems.append(problem)
+        core.queue.purge(removed)
     problems += not_durable(await call.sync())
     for ghost in list(core.ghosts.values()):  # A ghost may be slow to answer.
         spawn(sweep(call.control, ghost.writer))
@@ -111,6 +110,20 @@ async def _without_watched(call: Call, keys: list[str]) -> list[str]:
             f"kept {counted(len(kept))}, because a --notify command is still to run"
         )
     return [key for key in keys if key not in kept]
+
+
+def _problem(core: Core, key: str, is_named: bool, is_forced: bool) -> str:
+    """Say why a task must stay, or return "". Most need not be unpacked for that."""
+    records = core.queue.records
+    is_over = key in records.packed and key not in core.deliveries.away
+    if is_over and core.scheduler.may_forget(key):
+        return ""
+    record = records[key]
+    if record.state in UNFINISHED or record.living():
+        advice = f"To stop it, type: leoronic_del_task {record.shown}"
+        return f"{title(record)} has not finished. {advice}"
+    objection = _objection(core, record, is_named, is_forced)
+    return objection and f"{title(record)} was kept, because {objection}"
 
 
 def _objection(core: Core, record: Record, is_named: bool, is_forced: bool) -> str:

@@ -64,12 +64,22 @@ UNSERVED_S = 3600.0  # how long a ghost does not evict results that no node has 
 DIGEST = re.compile("[0-9a-f]{64}")
 QUOTED_DIGEST = re.compile('"([0-9a-f]{64})')  # is found several times as fast
 OUTPUT = re.compile(r'"(?:out|err)":\[[0-9]+,"([0-9a-f]{64})')  # in a record's text
+_HEX_AS_ZERO, _ZEROS = bytes.maketrans(b"123456789abcdef", b"0" * 15), b"0" * 64
 RUNS = '"runs":'  # in a record's text, digests after this are what its runs produced
 
 
 def digest_of(data: bytes) -> str:
     """Return the SHA-256 that names a content."""
     return sha256(data).hexdigest()
+
+
+def digests_in(text: str) -> Iterator[str]:
+    """Yield what `DIGEST.findall` would, in a tenth of the time."""
+    marks = text.encode("ascii", "replace").translate(_HEX_AS_ZERO)
+    start = marks.find(_ZEROS)
+    while start >= 0:
+        yield text[start : start + len(_ZEROS)]
+        start = marks.find(_ZEROS, start + len(_ZEROS))
 
 
 def digest_of_all(

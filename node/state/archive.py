@@ -15,9 +15,8 @@ from contextlib import closing, suppress
 from sqlite3 import Connection, DatabaseError, connect
 from typing import Callable, Container, Iterable, Sequence, Tuple, TypeVar
 
-from node.contents.content_store import digest_of
 from node.disk import discard
-from node.state.database import PUT_OUTPUT
+from node.state.database import PUT_OUTPUT, read_outputs
 
 NAME = "outputs.db"
 CREATION = ("PRAGMA auto_vacuum=FULL",)  # On an existing file, this costs a write.
@@ -53,18 +52,11 @@ class Archive:
         """Add outputs as the newest; return whether they are on the disk."""
         return self._use(lambda db: db.executemany(PUT_OUTPUT, rows)) is not None
 
-    def find(self, digest: str) -> bytes | None:
-        """Return an output, or None if it is missing or damaged."""
-        if not self.size:
-            return None
-        query = "SELECT data FROM outputs WHERE digest = ?"
-        key = (digest.encode(),)
-        rows: list[tuple[object]] | None
-        rows = self._use(lambda db: db.execute(query, key).fetchall())
-        for (data,) in rows or ():
-            if isinstance(data, bytes) and digest_of(data) == digest:
-                return data
-        return None
+    def find(self, digests: Sequence[str]) -> dict[str, bytes]:
+        """Return those of some outputs that are here and undamaged."""
+        if not (self.size and digests):
+            return {}
+        return self._use(lambda db: read_outputs(db, digests)) or {}
 
     def digests(self) -> set[str]:
         """Return the digests of all outputs."""

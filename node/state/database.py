@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import os
 from contextlib import closing
-from hashlib import blake2b
+from hashlib import blake2b, sha256
 from sqlite3 import Connection, DatabaseError, connect
-from typing import Iterable, Iterator
+from typing import Iterable, Iterator, Sequence
 
 from node.disk import discard_folder, sync
 
@@ -43,6 +43,7 @@ SCHEMA = (
 )
 PUT = "REPLACE INTO records VALUES (?, ?, ?)"
 PUT_OUTPUT = "REPLACE INTO outputs (digest, data) VALUES (?, ?)"  # as the newest
+VALUES_MAX = 999  # in one statement, for older versions of SQLite
 
 FACT = ".fact "  # the prefix of a fact's key, which sorts before all tasks
 FIRST_TASK, AFTER_TASKS = b"0", b":"  # a task's key begins with a digit
@@ -128,6 +129,18 @@ def read(db: Connection, key: bytes) -> bytes | None:
     """Return the value of one row, or None."""
     rows = db.execute("SELECT value FROM records WHERE key = ?", (key,)).fetchall()
     return rows[0][0] if rows else None
+
+
+def read_outputs(db: Connection, digests: Sequence[str]) -> dict[str, bytes]:
+    """Return those of some small outputs that are here and undamaged."""
+    found = {}
+    for start in range(0, len(digests), VALUES_MAX):
+        keys = [digest.encode() for digest in digests[start : start + VALUES_MAX]]
+        query = "SELECT digest, data FROM outputs WHERE digest IN (%s)"
+        for key, data in db.execute(query % ",".join("?" * len(keys)), keys).fetchall():
+            if isinstance(data, bytes) and sha256(data).hexdigest().encode() == key:
+                found[key.decode()] = data
+    return found
 
 
 def facts(db: Connection) -> dict[str, str]:

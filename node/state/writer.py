@@ -21,7 +21,7 @@ from itertools import islice
 from sqlite3 import Connection, DatabaseError
 from typing import Callable, Iterable, Mapping, Sequence
 
-from node.contents.content_store import DIGEST, digest_of
+from node.contents.content_store import digests_in
 from node.disk import discard, free_bytes, no_space
 from node.loop import Loop, clock
 from node.state import database
@@ -34,7 +34,7 @@ OUTPUTS_BYTES_MAX = 64 << 20  # beyond this they go even if it cannot take them
 MOVED_BYTES = 2 << 20  # of outputs at once, so that changes need not wait long
 UNSAVED_BYTES_MAX = 8 << 20  # of small outputs in memory, while the disk fails
 RECENT_OUTPUTS, RECENT_BYTES_MAX = 256, 512  # stay in memory, to be printed at once
-ROWS_MAX = 333  # in one statement: older versions of SQLite take 999 values
+ROWS_MAX = database.VALUES_MAX // 3  # in one statement
 RETRY_S = 1.0
 
 
@@ -159,17 +159,13 @@ class DatabaseWriter:
 
     # --- in the writer's thread -------------------------------------------------------
 
-    def find_output(self, digest: str) -> bytes | None:
-        """Return a small output, or None if it is missing or damaged."""
-        unsaved = self.unsaved_outputs.get(digest)
-        if unsaved is not None:
-            return unsaved
-        query = "SELECT data FROM outputs WHERE digest = ?"
+    def find_outputs(self, digests: Sequence[str]) -> dict[str, bytes]:
+        """Return those of some small outputs that are here and undamaged."""
+        unsaved = ((digest, self.unsaved_outputs.get(digest)) for digest in digests)
+        found = {digest: data for digest, data in unsaved if data is not None}
         with contextlib.suppress(DatabaseError):
-            for (data,) in self.db.execute(query, (digest.encode(),)).fetchall():
-                if isinstance(data, bytes) and digest_of(data) == digest:
-                    return data
-        return None
+            found.update(database.read_outputs(self.db, digests))
+        return found
 
     def write_pending(self) -> WriteOutcome:
         """Write all pending changes in one transaction, or failing that, one by one."""
@@ -267,7 +263,7 @@ class DatabaseWriter:
         if self.on_removed is not None:
             query = "SELECT group_concat(value) " + rows
             texts = self.db.execute(query, keys).fetchall()[0][0] or b""
-            self._released.update(DIGEST.findall(texts.decode("ascii", "replace")))
+            self._released.update(digests_in(texts.decode("ascii", "replace")))
         self.db.execute("DELETE " + rows, keys)
 
     def _put_outputs(self, outputs: Mapping[str, bytes]) -> None:

@@ -21,7 +21,7 @@ from functools import partial
 from sqlite3 import DatabaseError
 from typing import TYPE_CHECKING, Callable, Iterable, Iterator, Sequence, TypeVar
 
-from node.contents.content_store import DIGEST, FREE_BYTES, ContentStore, digest_of
+from node.contents.content_store import FREE_BYTES, ContentStore, digest_of, digests_in
 from node.disk import write_atomically
 from node.errors import Quit
 from node.futures import Event, LoopFuture
@@ -176,7 +176,7 @@ class Store:
         self._unnamed = self.contents.known()
         for _, text in database.tasks(self._journal.db):
             if self._unnamed:
-                self._unnamed.difference_update(DIGEST.findall(text))
+                self._unnamed.difference_update(digests_in(text))
             self.contents.on_record(text)
             yield text
         if self._queue is not None and self._queue.malformed:
@@ -274,13 +274,17 @@ class Store:
         recent = self._journal.recent_outputs
         found = [self.printed.get(digest, recent.get(digest)) for digest in digests]
         if None in found:
-            thread = self._journal.thread
-            found = await thread.submit(lambda: list(map(self.find, digests)))
+            return await self._journal.thread.submit(self._find_all, digests)
         return {d: data for d, data in zip(digests, found) if data is not None}
 
     def find(self, digest: str) -> bytes | None:
         """Look up a small output, blocking. For use before the event loop runs."""
-        return self._journal.find_output(digest) or self._outputs.archive.find(digest)
+        return self._find_all([digest]).get(digest)
+
+    def _find_all(self, digests: Sequence[str]) -> dict[str, bytes]:
+        found = self._journal.find_outputs(digests)
+        older = self._outputs.archive.find([d for d in digests if d not in found])
+        return {**found, **older}
 
     def check_room(self) -> None:
         """In a thread: raise OSError if another task could displace unread outputs."""
@@ -306,6 +310,11 @@ class Store:
         """Whenever records are removed, report the contents that they named."""
         self._journal.on_removed = then
 
+    @property
+    def task_count(self) -> int:
+        """The number of tasks in the queue."""
+        return 0 if self._queue is None else len(self._queue.records)
+
     def release(self, digests: set[str]) -> None:
         """Report these contents as if a record that named them had been removed."""
         if self._journal.on_removed is not None:
@@ -317,7 +326,7 @@ class Store:
 
         def read_some(after: bytes) -> bytes:
             last, texts = database.task_texts(self._journal.db, after, SCAN_ROWS)
-            unnamed.difference_update(DIGEST.findall(texts))
+            unnamed.difference_update(digests_in(texts))
             return last
 
         key = database.FIRST_TASK

@@ -25,7 +25,8 @@ from node.links.streams import Stream, Streams
 from node.loop import Loop, clock
 from node.store import Store
 
-DELAY_S = 0.05  # a long clean removes its records in several transactions
+DELAY_S = 0.05  # a clean removes its records in several transactions
+LULL_S = 0.5  # after which a long one is taken to be over
 REST_FACTOR = 10  # a sweep reads every record, so it may take a tenth of the time
 ANSWER_S = 5.0
 AGAIN_S = 2.0  # until a ghost is asked again; an end is confirmed within about this
@@ -72,7 +73,8 @@ class Sweeper:
         rest_s = DELAY_S
         try:
             while self._released:
-                await self._loop.sleep(rest_s)
+                while await self._has_shrunk_after(rest_s):
+                    rest_s = LULL_S
                 released = self._released
                 self._released = {}
                 reading_s = await self._sweep(released)
@@ -80,6 +82,11 @@ class Sweeper:
                 rest_s = max(DELAY_S, REST_FACTOR * reading_s)
         finally:
             self._is_busy = False
+
+    async def _has_shrunk_after(self, seconds: float) -> bool:
+        count = self._store.task_count
+        await self._loop.sleep(seconds)
+        return self._store.task_count < count
 
     async def _sweep(self, sweeps: dict[str, int]) -> float:
         """Sweep this node and its ghosts; return how long the records took to read."""
