@@ -9,6 +9,7 @@ changing older records. Older nodes refuse it, so it needs a new protocol and fo
 from __future__ import annotations
 
 import json
+from functools import lru_cache
 from operator import attrgetter
 from typing import Mapping, cast
 
@@ -163,7 +164,7 @@ FIELDS: dict[str, tuple[str, Parser[object]]] = {  # JSON name -> attribute of R
     "o": ("order", NUMBER),
     "by": ("adder", shared(text_to(300))),
     "who": ("account", shared(text_to(3000))),
-    "at": ("added", real),
+    "at": ("added", lru_cache(maxsize=1, typed=True)(real)),
     "id": ("name", _name),
     "label": ("label", parse_label),
     "re": ("origin", _key),

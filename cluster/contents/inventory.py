@@ -20,6 +20,7 @@ from records.estimates import Estimate
 from records.needs import File
 
 FORGET_S = 600.0  # the holdings of a process that is absent this long are dropped
+NUMBER_BITS = 30
 _NOTHING: Mapping[str, Holding | int] = {}
 
 
@@ -47,12 +48,26 @@ def _with(places: Places, writer: str, presence: Presence) -> Places:
     return Places(tuple(sorted(holders)), tuple(sorted(receivers)))
 
 
+def _packed(holding: Holding) -> Holding | int:
+    """Return an original that has no base as one number. A library may have 100,000."""
+    number, presence, source, estimates, changed = holding
+    if presence is not Presence.HERE or source or changed or number >> NUMBER_BITS:
+        return holding
+    if len(estimates) > 1 or any(each.base for each in estimates):
+        return holding
+    return (estimates[0].size + 1 if estimates else 0) << NUMBER_BITS | number
+
+
+def _unpacked(packed: int) -> Holding:
+    size, number = divmod(packed, 1 << NUMBER_BITS)
+    return Holding(number, Presence.HERE, "", (Estimate(size - 1, ""),) if size else ())
+
+
 class Inventory:
     """The holdings of all processes, by writer and by digest."""
 
     def __init__(self) -> None:
-        # This includes recent GONE ones. Of an original that is there and has no
-        # estimates, only the number is kept, since a library may have 100,000.
+        # This includes recent GONE ones; see `_packed`.
         self._by_writer: dict[str, dict[str, Holding | int]] = {}
         self._places: dict[str, Places] = {}  # by digest
         self.incoming: dict[tuple[str, str], str] = {}  # writer, digest -> source
@@ -69,9 +84,7 @@ class Inventory:
         known = self.report(writer, digest)
         if known is not None and known.number >= holding.number:
             return
-        is_plain = holding[1:] == (Presence.HERE, "", (), "")
-        holdings = self._by_writer.setdefault(writer, {})
-        holdings[digest] = holding.number if is_plain else holding
+        self._by_writer.setdefault(writer, {})[digest] = _packed(holding)
         self._move(writer, digest, holding.presence)
         if holding.presence is Presence.GONE:
             self._gone.append((now, writer, digest, holding.number))
@@ -119,7 +132,7 @@ class Inventory:
     def report(self, writer: str, digest: str) -> Holding | None:
         """Return a process's newest report about a content, if it is remembered."""
         found = self._by_writer.get(writer, _NOTHING).get(digest)
-        return Holding(found, Presence.HERE, "") if isinstance(found, int) else found
+        return _unpacked(found) if isinstance(found, int) else found
 
     def source_of(self, writer: str, digest: str) -> str:
         """Return the id of the node that has sent a content to a process, or ''."""
@@ -136,8 +149,9 @@ class Inventory:
 
     def estimates(self, digest: str) -> list[Estimate]:
         """Return the ways in which less than a whole content travels, best first."""
-        reports = (self._by_writer[w][digest] for w in self.places(digest).all)
-        holdings = (each for each in reports if not isinstance(each, int))
+        holdings = filter(
+            None, (self.report(w, digest) for w in self.places(digest).all)
+        )
         return sorted(each for holding in holdings for each in holding.estimates)
 
     def has(self, writer: str, digest: str) -> bool:
