@@ -422,3 +422,35 @@ def test_finished_tasks_with_long_records_keep_only_their_differences():
         finish(queue, key)
     assert len(queue.records.packed[key]) < 100
     assert [record.command for record in queue.records.values()] == commands
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_cover_drops_exactly_what_is_purged(seed):
+    rng = random.Random(seed)
+    queue = make()
+    for n in range(1, 60):
+        add(queue, n)
+    left = set(range(1, 60))
+    for _ in range(8):
+        lows = rng.sample(range(70), 3)
+        intervals = [[low, low + rng.randrange(6)] for low in lows]
+        queue.cover({W: intervals})
+        left -= {n for low, high in intervals for n in range(low, high + 1)}
+        assert set(queue.records) == {f"{n}-{W}" for n in left}
+
+
+def test_a_stub_has_the_place_of_its_record_whatever_its_strings_contain():
+    queue = make()
+    misleading = '"id":"x","re":"y","label":"z","home":"h"'
+    plain = NewTask(misleading, Needs(results=misleading), value=misleading)
+    placed = plain._replace(name="own", label="job/" + KEY, origin=KEY, home='n:/"é')
+    for n, task in enumerate([plain, placed], 1):
+        key = f"{n}-{W}"
+        queue.join(queue.new(key, task, "old1", 1.0))
+        finish(queue, key)
+        stub, whole = queue.records.stub(key), decode(queue.records.text(key))
+        assert stub.state is State.DONE
+        for field in "key", "order", "digest", "name", "label", "origin", "home":
+            assert getattr(stub, field) == getattr(whole, field)
+    queue.purge(list(queue.records))
+    assert not (queue.root or queue.names or queue.labels or queue.tries or queue.jobs)

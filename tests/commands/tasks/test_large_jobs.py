@@ -121,3 +121,18 @@ def test_the_indexes_agree_with_a_look_at_every_task(seed):
                 files = {each.needs.files[0] for each in waiting}
                 sizes = scheduler.inputs.of_job(waiting[0]).sizes
                 assert sum(sizes.values()) == sum(file.size for file in files)
+
+
+def test_clean_unpacks_no_task(monkeypatch):
+    comrade = OfflineComrade()
+    comrade.core.executor.offer["draining"] = True
+    queue = comrade.core.queue
+    comrade.core.add(lambda acked: None, list(map(task_with_photo, range(250))), 1.0)
+    comrade.settle()
+    for key in list(queue.records):
+        end_elsewhere(queue, key)
+    monkeypatch.setattr("records.table.decode", None)
+    client = comrade.client("clean")
+    comrade.advance(1)
+    assert client.answer.code == 0 and not queue.records, client.answer
+    assert not comrade.core.scheduler.jobs.counts

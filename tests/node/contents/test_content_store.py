@@ -1,9 +1,10 @@
 """The content store while two threads use it."""
 
+import itertools
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
-from node.contents.content_store import ContentStore
+from node.contents.content_store import DIGEST, ContentStore, digests_in
 from node.futures import NEVER
 
 
@@ -24,3 +25,9 @@ def test_a_content_that_is_stored_again_during_its_removal_stays(tmp_path):
         assert storing[0].result() == digest
     assert store.held == {digest: 5}
     assert Path(store.path(digest)).read_bytes() == b"input"
+
+
+def test_digests_are_found_as_by_their_pattern():
+    parts = "0a" * 32, "f" * 63, "9" * 130, "A" * 64, '\\"', "é", "g", "1"
+    for text in map("".join, itertools.product(parts, repeat=3)):
+        assert list(digests_in(text)) == DIGEST.findall(text)
