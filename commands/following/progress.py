@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 UPDATE_S = 0.5
 SAMPLES_PER_EXTRA_S = 2000  # Tasks that are all unlike are examined less often.
 LOG_S = 5.0
+WARNING_S = 3.0  # for which a large job repeats that this machine must stay on
 LEARNING_S = 1.0  # for which `why` reads finished tasks; the first ones matter most
 BAR_CHARS, BAR_CHARS_MIN = 20, 5
 TEXT_CHARS_MIN = 20  # before the advice, on a narrow terminal
@@ -64,6 +65,7 @@ class Progress:
         self._counts = self._logged_counts = ""
         self._has_explained = False
         self._held = HeldMachines(core)
+        self._warning, self._warning_until = "", 0.0
         self._departure: Departure | None = None
 
     @property
@@ -143,7 +145,11 @@ class Progress:
 
     def _line(self, samples: list[Record], done: int) -> str:
         core = self._call.core
-        advice = self._advice(samples)
+        advice = self._warning if core.now < self._warning_until else ""
+        if not advice:
+            advice = self._advice(samples)
+            if self._tasks.are_many and advice.startswith(MUST_STAY):
+                self._warning, self._warning_until = advice, core.now + WARNING_S
         tail = f"  {advice}" if advice else ""
         room = max(self._call.caller.columns - 1 - len(tail), TEXT_CHARS_MIN)
         fetchers = fetches.fetchers_for(core, samples)

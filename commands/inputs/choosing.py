@@ -60,6 +60,8 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
         plan.choose(portion)
         return _answer(site, tree, request, plan, chosen_at)
 
+    if later:  # The machines' first tasks need this node's time; see growing.py.
+        site.await_reader()
     for portion in later:
         site.contents.first.give_way()
         yield from with_disks(disks, partial(answer, portion))

@@ -52,6 +52,8 @@ class WorkSite(NamedTuple):
     state: str = ""  # its state directory
     serves_views: bool = False
     parent_at: Callable[[str], ParentTask | None] = lambda root: None  # by view_root
+    # For a generator that runs on its caller's node: wait until a reply is wanted.
+    await_reader: Callable[[], None] = lambda: None
 
 
 RemoteFunction = Callable[[WorkSite, Json], Json]
@@ -93,11 +95,15 @@ def perform(function: RemoteFunction, role: Role, request: bytes) -> bytes:
 
 
 def perform_long(
-    function: RemoteGenerator, role: Role, request: bytes
+    function: RemoteGenerator,
+    role: Role,
+    request: bytes,
+    await_reader: Callable[[], None] = lambda: None,
 ) -> Iterator[bytes]:
     """Run a remote generator, and yield a line for each reply or error. Blocks."""
     try:
-        for reply in function(_site_of(role), json.loads(request)):
+        site = _site_of(role)._replace(await_reader=await_reader)
+        for reply in function(site, json.loads(request)):
             yield _encode("reply", reply)
             yield b""  # So the stream sends it now.
     except (UsageError, SiteUnreachable, OSError) as error:
@@ -213,14 +219,18 @@ class Replies:
     async def _do(self, function: RemoteGenerator, request: bytes) -> None:
         loop = self._call.role.loop
 
+        def await_reader() -> None:
+            loop.wait(self._await_room)
+
         def work() -> None:
             size = 0  # since it has last asked for room
-            for line in filter(None, perform_long(function, self._call.role, request)):
+            lines = perform_long(function, self._call.role, request, await_reader)
+            for line in filter(None, lines):
                 loop.call_soon(partial(self._take, line))
                 size += len(line)
                 if size >= AHEAD_BYTES:
                     size = 0
-                    loop.wait(self._await_room)
+                    await_reader()
                 if self._is_closed:
                     break
 

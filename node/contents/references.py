@@ -100,6 +100,7 @@ class ReferenceTable:
         self._path = os.path.join(home, FILE_NAME)
         self._lock = threading.Lock()
         self._database: sqlite3.Connection | None = None
+        self._level = ""  # of its syncs
 
     def listing(self) -> dict[str, int]:
         """Return the sizes of the contents that records name; 0 if none is readable."""
@@ -239,8 +240,11 @@ class ReferenceTable:
                         self._path, check_same_thread=False
                     )
                     self._database.executescript(SETUP)
+                    self._level = ""
                 level = "FULL" if is_synced else "NORMAL"
-                self._database.execute("PRAGMA synchronous = " + level)
+                if level != self._level:
+                    self._database.execute("PRAGMA synchronous = " + level)
+                    self._level = level
                 with self._database:
                     yield self._database
             except sqlite3.DatabaseError as error:

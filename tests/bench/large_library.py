@@ -6,7 +6,7 @@
 A row is a kind and a number of files. The files are in folders of 100, two levels deep,
 and the map shows its progress on a terminal. The machines are those of real_jobs.py.
 
-    photos  the first 200 s of a job with large photos, beside GNU parallel
+    photos  the first 200 s of a job with large photos, and the next, beside parallel
     start   the first task, and the nodes' memory, with files of 20 MB
     cost    the node's processor time for a task, with small photos on the laptop alone
     night   a whole job of small photos with a helper that has 512 MiB, and its --resume
@@ -18,8 +18,10 @@ import os
 import select
 import shlex
 import shutil
+import tempfile
 import time
 from contextlib import contextmanager
+from pathlib import Path
 
 from tests.bench import testbed
 from tests.bench.machine_shares import Shares, TaskRun
@@ -36,7 +38,7 @@ ROWS = """photos:100 photos:10000 start:100000 cost:2000 cost:20000 cost:100000
     night:20000 again:20000"""
 WINDOW_S = float(os.environ.get("LIBRARY_SECONDS", 200))
 WAYS = os.environ.get("LIBRARY_WAYS", "parallel cold").split()
-TIMEOUT_S = 7200
+TIMEOUT_S, LAST_TASKS_S = 7200, 10
 COUNTED = 1000  # tasks over which `cost` measures
 FIND = "find in -name '*.jpg' | sort"
 HALVE = "mkdir -p out/{//}; convert -limit thread 1 {} -resize 50% out/{}"
@@ -80,10 +82,9 @@ def library_on(laptop, write, count):
 
 
 @contextmanager
-def mapping(laptop, folder, line):
-    """Start a map, and yield a function that reads its terminal for some seconds."""
-    command = f"{FIND} | leoronic_map --name job {shlex.quote(line)}; echo The end."
-    with on_a_terminal(laptop, command, folder) as screen:
+def running(laptop, folder, command):
+    """Start a command, and yield a function that reads its terminal for a time."""
+    with on_a_terminal(laptop, f"{FIND} | {command}; echo The end.", folder) as screen:
 
         def has_ended_within(seconds):
             end = time.monotonic() + seconds
@@ -93,6 +94,10 @@ def mapping(laptop, folder, line):
             return False
 
         yield has_ended_within
+
+
+def mapping(laptop, folder, line):
+    return running(laptop, folder, f"leoronic_map --name job {shlex.quote(line)}")
 
 
 def job_on(machine):
@@ -107,33 +112,53 @@ def done_runs(laptop):
 
 
 def print_shares(way, shares, runs):
-    runs = [run for run in runs if run.started <= shares.began + shares.seconds]
+    runs = [run for run in runs if 0 <= run.started - shares.began <= shares.seconds]
     print(f"  {way}: {shares.speed(runs):.2f}, in {shares.seconds:.1f} s")
     print(*("    " + line for line in shares.lines(runs)), sep="\n", flush=True)
 
 
+def watch(lan, has_ended_within):
+    """Return the Shares of two periods, once the tasks begun in them have ended."""
+    periods = {}
+    for name in "first", "next":
+        with Shares(lan.all) as periods[name]:
+            has_ended = has_ended_within(WINDOW_S)
+        if has_ended:
+            return periods
+    has_ended_within(LAST_TASKS_S)
+    return periods
+
+
 def photos(count):
-    if "parallel" in WAYS:
-        with ssh_lan(USUAL) as (lan, parallel):
-            folder = library_on(lan.first, write_photo, count)
-            parallel += " --cleanup --transferfile {} --return out/{}"
-            line = shlex.quote(TIMED % f"({HALVE})")
-            command = f"{FIND} | timeout -s KILL {WINDOW_S} {parallel} {line} &>../log"
-            with Shares(lan.all) as shares:
-                lan.first.sh(command, TIMEOUT_S, cwd=folder)
-            runs = timed_runs((lan.first.user_home / "log").read_text())
-            print_shares("parallel", shares, runs)
-    if "cold" in WAYS:
-        with cluster(USUAL, BARE) as lan:
-            folder = library_on(lan.first, write_photo, count)
-            with mapping(lan.first, folder, HALVE) as has_ended_within:
-                with Shares(lan.all) as shares:
-                    has_ended_within(WINDOW_S)
-                ended = time.time()
-                rows = json.loads(lan.first.check("leoronic_get_queue --json done"))
-            done = (row for row in rows if row["finished"] <= ended)
-            runs = [TaskRun(r["node"], r["started"], r["cpu_seconds"]) for r in done]
-            print_shares("cold", shares, runs)
+    with tempfile.TemporaryDirectory() as originals:
+        write_library(Path(originals), write_photo, range(count))
+
+        def link(path, number):
+            os.link(Path(originals, *path.parts[-4:]), path)
+
+        if "parallel" in WAYS:
+            photos_by_parallel(link, count)
+        if "cold" in WAYS:
+            with cluster(USUAL, BARE) as lan:
+                folder = library_on(lan.first, link, count)
+                with mapping(lan.first, folder, HALVE) as has_ended_within:
+                    periods = watch(lan, has_ended_within)
+                    runs = done_runs(lan.first)
+                for name, shares in periods.items():
+                    print_shares(f"cold, {name}", shares, runs)
+
+
+def photos_by_parallel(write, count):
+    with ssh_lan(USUAL) as (lan, parallel):
+        folder = library_on(lan.first, write, count)
+        parallel += " --cleanup --transferfile {} --return out/{}"
+        line = shlex.quote(TIMED % f"({HALVE})")
+        limit = f"timeout -s KILL {2 * WINDOW_S + LAST_TASKS_S}"
+        with running(lan.first, folder, f"{limit} {parallel} {line} &>../log") as wait:
+            periods = watch(lan, wait)
+        runs = timed_runs((lan.first.user_home / "log").read_text())
+        for name, shares in periods.items():
+            print_shares(f"parallel, {name}", shares, runs)
 
 
 def start(count):

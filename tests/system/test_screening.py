@@ -1,6 +1,6 @@
 """A long map is continued like a short one, but reads only the files of rows that run.
 
-Here "long" begins at five values. Large inputs stay in place, and small ones are copied.
+Here "long" begins at five values. With --no-copy the inputs stay in place.
 """
 
 import json
