@@ -188,7 +188,7 @@ def small_photos(count, *helpers):
 
 
 def results_in(folder):
-    return sum(1 for _ in folder.glob("out/in/*/*/*.jpg"))
+    return sum(1 for _ in folder.glob("out/**/*.jpg"))
 
 
 def cost(count):
@@ -232,8 +232,8 @@ def night(count):
         peaks = ", ".join(f"{memory_of(each.pid):.0f}" for each in lan.all)
         print_shares("the job", shares, done_runs(laptop))
         print(f"  {1000 * used_s / count:.1f} ms for a task; peaks of {peaks} MiB")
-        write_library(folder, write_small_photo, range(count, count + 10))
-        laptop.own(folder / "in")
+        write_library(folder / "in/new", write_small_photo, range(count, count + 10))
+        laptop.own(folder / "in/new")  # Any other photo would then be read again.
         seconds, used_s, told = timed(laptop, line, folder)
         assert f"skipping {count} values" in told and results_in(folder) == count + 10
         print(f"  --resume with ten more: {seconds:.1f} s, {used_s:.1f} s of the node")
