@@ -340,7 +340,7 @@ class Core(Node):
         self.scheduler.on_change(record, old, new, self.now)
         self.replicas.on_change(record, is_gone=new is None)
         self.deliveries.on_change(record, is_gone=new is None)
-        if new is not None or old in UNFINISHED:  # Otherwise it may be a stub.
+        if new is not None or old in UNFINISHED:  # Otherwise it may lack its runs.
             self.readers.on_change(record)
         for listener in self.listeners:
             listener(record, old, new)

@@ -70,11 +70,11 @@ class Records(Mapping[str, Record]):
     def __iter__(self) -> Iterator[str]:
         return chain(self.packed, self.live)
 
-    def stub(self, key: str) -> Record:
-        """Return a live record, or else only what tells a packed one's place.
+    def index_fields(self, key: str) -> Record:
+        """Return a live record, or else one with only the fields that indexes use.
 
-        That is its key, order, state, hash, id, job, first try and home. Unpacking all
-        of it takes ten times as long.
+        Those are its key, order, state, hash, id, job, first try and home. Unpacking
+        all of it takes ten times as long.
         """
         if key in self.live:
             return self.live[key]

@@ -407,7 +407,7 @@ class Backlog:
         """Return whether no task waits for this one's success or needs its results."""
         if not self.unfinished:
             return True
-        record = self.queue.records.stub(key)
+        record = self.queue.records.index_fields(key)
         for name in filter(None, (record.root, record.label)):
             if ConditionKind.AFTER.of(name) in self._awaited:
                 return False

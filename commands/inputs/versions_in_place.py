@@ -81,9 +81,8 @@ def _has_hash(site: WorkSite, path: str, status: os.stat_result, digest: str) ->
                 return each.digest == digest
     if not stat.S_ISREG(status.st_mode):
         return False
-    if digest in site.contents.held:  # Comparing is several times as fast as a hash.
-        return site.contents.equals(digest, pieces_of(path))
-    return digest == digest_of_all(pieces_of(path))
+    is_equal = site.contents.equals(digest, pieces_of(path))  # quicker than a hash
+    return is_equal or digest == digest_of_all(pieces_of(path))
 
 
 def first_changed(site: WorkSite, files: Json) -> Json:

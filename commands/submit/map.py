@@ -221,11 +221,10 @@ async def _run_job(
             if is_portion:
                 growing.announce_totals(call, built.rest.totals, built.stdin_bytes)
         if waits and count:
-            copies = built.rest.totals.copies if built.rest and is_portion else None
-            in_place = (
-                copies or built.reply.copies
-            ).in_place_bytes or "--pipepart" in options
-            _say_on_interrupt(call, name, bool(in_place))
+            whole = built.rest.totals if built.rest and is_portion else built.reply
+            in_place = whole.copies.in_place_bytes or "--pipepart" in options
+            was_in_place = reused and earlier[0].needs.reads_in_place
+            _say_on_interrupt(call, name, bool(in_place or was_in_place))
         if built.rest is None and (new or not count):
             added = lookup.listing(
                 call, await add_to_queue(call, new, not waits, is_followed=waits)

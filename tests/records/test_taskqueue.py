@@ -439,7 +439,7 @@ def test_cover_drops_exactly_what_is_purged(seed):
         assert set(queue.records) == {f"{n}-{W}" for n in left}
 
 
-def test_a_stub_has_the_place_of_its_record_whatever_its_strings_contain():
+def test_the_index_fields_are_right_whatever_the_strings_of_a_record_contain():
     queue = make()
     misleading = '"id":"x","re":"y","label":"z","home":"h"'
     plain = NewTask(misleading, Needs(results=misleading), value=misleading)
@@ -448,9 +448,22 @@ def test_a_stub_has_the_place_of_its_record_whatever_its_strings_contain():
         key = f"{n}-{W}"
         queue.join(queue.new(key, task, "old1", 1.0))
         finish(queue, key)
-        stub, whole = queue.records.stub(key), decode(queue.records.text(key))
-        assert stub.state is State.DONE
+        part, whole = queue.records.index_fields(key), decode(queue.records.text(key))
+        assert part.state is State.DONE
         for field in "key", "order", "digest", "name", "label", "origin", "home":
-            assert getattr(stub, field) == getattr(whole, field)
+            assert getattr(part, field) == getattr(whole, field)
     queue.purge(list(queue.records))
     assert not (queue.root or queue.names or queue.labels or queue.tries or queue.jobs)
+
+
+def test_copies_become_equal_if_a_long_queue_has_taken_a_text_in_another_form():
+    long, short = make(), make()
+    for n in range(2, table.UNFOLDED + 3):
+        add(long, n)
+    text = json.dumps(json.loads(text_of(add(make(), 1))), indent=1)
+    for queue in long, short:
+        queue.merge([text])
+    for queue, other in (long, short), (short, long):
+        tell(queue, other)
+    assert long.root == short.root
+    assert long.records.text("1-" + W) == canonical(json.loads(text))
