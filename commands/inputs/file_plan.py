@@ -146,11 +146,9 @@ class FilePlan:
         paths = self._row_paths
         rows = self._request.rows
         assert paths is not None
-        earlier = self._rows[: self.portion.stop]
-        is_earlier = (
-            earlier if isinstance(earlier, range) else {*earlier}
-        ).__contains__
-        for index in filterfalse(is_earlier, range(len(rows))):
+        chosen = self._rows[: self.portion.stop]
+        earlier = chosen if isinstance(chosen, range) else set(chosen)
+        for index in filterfalse(earlier.__contains__, range(len(rows))):
             row = rows[index]
             if names is None or _may_name(paths.words(index + 1, row), row, names):
                 mentions = paths.mentions(index + 1, row)

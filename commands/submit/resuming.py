@@ -142,9 +142,8 @@ async def continue_from(
         await screening.run(prepared)
         matches = screening.matches
         rows.take(screening)
-        prepared = prepared._replace(
-            request=prepared.request._replace(only=screening.others)
-        )
+        others = prepared.request._replace(only=screening.others)
+        prepared = prepared._replace(request=others)
         may_split &= is_long(prepared.request) and await screening.are_others_new()
     built = None
     stale: Collection[str] = ()

@@ -52,9 +52,8 @@ async def clean(call: Call) -> int:
     for start in range(0, len(keys), TOGETHER):
         await call.checkpoint()
         removed = []
-        for key in filter(
-            core.queue.records.__contains__, keys[start : start + TOGETHER]
-        ):
+        some = keys[start : start + TOGETHER]
+        for key in filter(core.queue.records.__contains__, some):
             problem = _problem(core, key, key in by_id, "force" in options)
             if not problem:
                 removed.append(key)
