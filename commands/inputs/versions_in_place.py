@@ -9,6 +9,8 @@ from __future__ import annotations
 import os
 import stat
 from contextlib import suppress
+from functools import lru_cache
+from typing import Callable
 
 from commands.port.remote_work import Json, WorkSite
 from leoronic.inputs.file_status import TICK_NS, has_exact_times, stamp_of
@@ -26,9 +28,10 @@ def have_versions(site: WorkSite, request: Json) -> Json:
     """Answer `has_version` for some Questions (history.py) about one directory."""
     directory, questions = request
     top = os.path.realpath(directory)
+    hash_of = lru_cache(maxsize=1)(_hash_of)  # The questions may be about one file.
     return [
         (is_made and _is_as_delivered(site, os.path.join(top, path), version))
-        or has_version(site, top, path, version)
+        or has_version(site, top, path, version, hash_of)
         for path, version, is_made in questions
     ]
 
@@ -50,7 +53,17 @@ def _is_as_delivered(site: WorkSite, path: str, version: str) -> bool:
     return False
 
 
-def has_version(site: WorkSite, top: str, path: str, version: str) -> bool:
+def _hash_of(path: str) -> str:
+    return digest_of_all(pieces_of(path))
+
+
+def has_version(
+    site: WorkSite,
+    top: str,
+    path: str,
+    version: str,
+    hash_of: Callable[[str], str] = _hash_of,
+) -> bool:
     """Return whether a path from `top`, which has no links, has a version.
 
     That may take a hash.
@@ -62,7 +75,7 @@ def has_version(site: WorkSite, top: str, path: str, version: str) -> bool:
         if row is not None and journal_of(site.state).is_outside_result(path):
             return row.version == version
         if not is_in_place(version):
-            return _has_hash(site, full, status, version)
+            return _has_hash(site, full, status, version, hash_of)
         now = name_in_place(site.lasting_id, full, stamp_of(status))
         originals = site.contents.originals
         return unsalted(version) == unsalted(now) or any(
@@ -72,7 +85,13 @@ def has_version(site: WorkSite, top: str, path: str, version: str) -> bool:
     return False
 
 
-def _has_hash(site: WorkSite, path: str, status: os.stat_result, digest: str) -> bool:
+def _has_hash(
+    site: WorkSite,
+    path: str,
+    status: os.stat_result,
+    digest: str,
+    hash_of: Callable[[str], str],
+) -> bool:
     """Read the file only if it is not known as a delivered result."""
     originals = site.contents.originals
     for each in originals.at(path, status):
@@ -82,7 +101,7 @@ def _has_hash(site: WorkSite, path: str, status: os.stat_result, digest: str) ->
     if not stat.S_ISREG(status.st_mode):
         return False
     is_equal = site.contents.equals(digest, pieces_of(path))  # quicker than a hash
-    return is_equal or digest == digest_of_all(pieces_of(path))
+    return is_equal or digest == hash_of(path)
 
 
 def first_changed(site: WorkSite, files: Json) -> Json:

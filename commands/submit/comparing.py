@@ -31,6 +31,7 @@ from records.submitter import Submitter
 from records.ways import Way, way_of
 
 READ_TOGETHER = 200  # tasks, whose results are read in one step
+MANY_VERSIONS = 8  # of one result, as of a list to which every task appends
 
 _OUTCOME_FIELDS = [o.field for o in TASK_OPTIONS if o.field and o.effect is OUTCOME]
 _NO_WORKSPACE = Workspace()
@@ -91,7 +92,11 @@ class Comparison:
         self._is_stored = False  # whether the reply's files were read
         self._indexes: Mapping[int, int] = {}  # by row: its part of the reply
         self.is_final = bytearray(len(earlier))  # It was noted after its delivery.
-        self._produced: dict[str, tuple[str, ...]] = {}  # versions, by path
+        self._produced: dict[str, list[str]] = {}  # versions, by path
+        # The paths with MANY_VERSIONS: whether each is as expected, and those that have
+        # been assumed to be, since not all tasks were noted.
+        self._is_expected_of_many: dict[str, bool] = {}
+        self._assumed: set[str] = set()
         self._results: set[str] = set()  # of the tasks that match rows
         self._fetched: dict[str, set[str]] = {}  # by job: files that have changed since
         self._logs: set[str] = set()  # of this map, and of the earlier ones
@@ -108,6 +113,7 @@ class Comparison:
         self._indexes = dict(zip(rows, reply.indexes))
         self._logs.update(reply.logs)
         self._is_unnamed = {}
+        self._is_expected_of_many = {}
 
     async def note(
         self, indexes: Sequence[int], matched: Container[int]
@@ -123,7 +129,7 @@ class Comparison:
             self.outside.note(record)
             await self.replaced.note(record, index)
             for path, version in (await self.history.results(record) or {}).items():
-                self._produced[path] = (*self._produced.get(path, ()), version)
+                self._produced.setdefault(path, []).append(version)
             left = await results_of(self.history, record)
             # To these tasks an older one's result is an input: `test -e out || ...`.
             self._results.update(left if index in matched else ())
@@ -276,18 +282,38 @@ class Comparison:
 
     async def _is_expected(self, path: str) -> bool:
         """Return whether an input differs only because of the map itself."""
+        if len(self._produced.get(path, ())) < MANY_VERSIONS:
+            return await self._is_explained(path)
+        if path not in self._is_expected_of_many:
+            version = self._reply.versions.get(path, ABSENT)
+            if is_in_place(version) and not (self._is_stored or self._is_log(path)):
+                self._assumed.add(path)
+                return True
+            self._is_expected_of_many[path] = await self._is_explained(path)
+        return self._is_expected_of_many[path]
+
+    async def are_assumptions_true(self) -> bool:
+        """Once all tasks are noted, check the files that many of them have written."""
+        for path in self._assumed:
+            if not await self.history.is_any_on_disk(path, self._produced[path]):
+                return False
+        return True
+
+    async def _is_explained(self, path: str) -> bool:
         version = self._reply.versions.get(path, ABSENT)
-        produced = self._produced.get(path, ())
+        produced = self._produced.get(path, [])
         if version in produced or version in self._sources:
             return True
-        sources = () if self._is_stored else self._sources  # It has no hash then.
-        for each in (*produced, *sources) if is_in_place(version) else ():
-            if await self.history.is_current(path, each):
+        if is_in_place(version):
+            sources = () if self._is_stored else self._sources  # It has no hash then.
+            if await self.history.is_any_on_disk(path, [*produced, *sources]):
                 return True
-        if any(self._is_mere_log(f"{root}/{path}") for root in self._reply.roots):
-            return True
         # A result has been moved away, or a file has become a value.
-        return version == ABSENT and (path in self._results or self._is_value(path))
+        is_moved = version == ABSENT and (path in self._results or self._is_value(path))
+        return is_moved or self._is_log(path)
+
+    def _is_log(self, path: str) -> bool:
+        return any(self._is_mere_log(f"{root}/{path}") for root in self._reply.roots)
 
     def _is_value(self, path: str) -> bool:
         if self._values is None:

@@ -49,9 +49,7 @@ class ReplacedValues:
     async def note(self, record: Record, index: int) -> None:
         """Take in an earlier task."""
         for path, version in (await self._replaced_by(record)).items():
-            replacement = Replacement(path, version, index)
-            if replacement not in self._by_path[path]:
-                self._by_path[path].append(replacement)
+            self._by_path[path].append(Replacement(path, version, index))
 
     async def _replaced_by(self, record: Record) -> dict[str, str]:
         workspace = record.needs.workspace

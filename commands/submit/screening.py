@@ -79,6 +79,8 @@ class Screening:
                     await self._take(group, needs, prepared, reply.versions)
         await comparison.note_rest(self.matches)
         await comparison.look()
+        if not await comparison.are_assumptions_true():
+            self.reused, self.converted, self.absent = {}, {}, {}
         await self._check_outside()
         self.others = [row for row in range(total) if row not in self.reused]
 
