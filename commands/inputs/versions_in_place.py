@@ -13,15 +13,13 @@ from functools import lru_cache
 from typing import Callable
 
 from commands.port.remote_work import Json, WorkSite
-from leoronic.inputs.file_status import TICK_NS, has_exact_times, stamp_of
+from leoronic.inputs.file_status import stamp_of, was_placed_at
 from node.contents.content_store import digest_of_all, pieces_of
 from node.contents.filesystem import status_of
 from node.delivery.journal import journal_of
 from node.errors import FileChanged
 from node.workspace.inputs_in_place import name_in_place
 from records.digests import is_in_place, unsalted
-
-DELIVERY_NS = 10**9  # from a delivery's row in the journal until the file is in place
 
 
 def have_versions(site: WorkSite, request: Json) -> Json:
@@ -39,17 +37,15 @@ def have_versions(site: WorkSite, request: Json) -> Json:
 def _is_as_delivered(site: WorkSite, path: str, version: str) -> bool:
     """Return whether a file got its status when that version was delivered.
 
-    Reading every small result of a library would take a seek for each. This misses an
-    edit within DELIVERY_NS that keeps the size and the time, so it is only for outputs.
+    Reading every small result of a library would take a seek for each. This is no
+    proof, so it is only for outputs.
     """
     row = journal_of(site.state).at(path)
     if row is None or row.version != version:
         return False
     with suppress(OSError):
         status = os.lstat(path)
-        is_then = -TICK_NS <= status.st_ctime_ns - row.time_ns <= DELIVERY_NS
-        is_unwritten = status.st_mtime_ns <= row.time_ns and status.st_size == row.size
-        return is_then and is_unwritten and has_exact_times(status)
+        return status.st_size == row.size and was_placed_at(status, row.time_ns)
     return False
 
 

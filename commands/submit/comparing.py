@@ -73,7 +73,7 @@ async def match_lines(
     return matches
 
 
-class Comparison:
+class InputComparison:
     """Compares the inputs of earlier tasks with those of a new map's rows.
 
     Files must be given to `use` before the tasks that may have written them are noted.

@@ -18,7 +18,7 @@ from commands.inputs.portions import is_long
 from commands.inputs.recipe import recipe_of, values_of
 from commands.port.call import Call
 from commands.submit.building import BuiltTasks, build_prepared
-from commands.submit.comparing import Comparison, in_groups, match_lines
+from commands.submit.comparing import InputComparison, in_groups, match_lines
 from commands.submit.missing_results import absent_among, results_of
 from commands.submit.preparing import PreparedCall
 from commands.submit.screening import Screening
@@ -133,7 +133,7 @@ async def continue_from(
     """
     values = prepared.values
     earlier, outdated = await _without_other_cuts(call, candidates.tasks, values)
-    comparison = Comparison(call, earlier, values)
+    comparison = InputComparison(call, earlier, values)
     rows = _Rows(earlier, comparison, values)
     matches = None
     may_split = prepared.request.may_split
@@ -210,7 +210,7 @@ class _Rows:
     """Decides which rows of a map run. Continuation explains most attributes."""
 
     def __init__(
-        self, earlier: TaskList, comparison: Comparison, values: Values
+        self, earlier: TaskList, comparison: InputComparison, values: Values
     ) -> None:
         self.reused: dict[int, int] = {}
         self.replaced: dict[int, int] = {}

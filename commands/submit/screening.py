@@ -17,7 +17,7 @@ from commands.inputs.looking import look_at_inputs
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.software.survey import parse_survey
-from commands.submit.comparing import Comparison, in_groups, match_lines
+from commands.submit.comparing import InputComparison, in_groups, match_lines
 from commands.submit.missing_results import absent_among
 from commands.submit.preparing import PreparedCall
 from records.needs import Needs
@@ -33,7 +33,7 @@ class Screening:
     def __init__(
         self,
         call: Call,
-        comparison: Comparison,
+        comparison: InputComparison,
         ended_jobs: Collection[str],
         reruns_missing: bool,
     ) -> None:
