@@ -430,7 +430,7 @@ class _SubmitterReader:
     """Reads the start of the needs' text, which the tasks of one add have in common."""
 
     def __init__(self) -> None:
-        self._latest: tuple[str, Submitter | None] = "{", None
+        self._latest: tuple[str, Submitter | None] = ("{", None)
 
     def split(self, text: str) -> tuple[Submitter | None, str]:
         """Return the submitter if the text begins with one, and the other fields."""
