@@ -178,7 +178,7 @@ async def _choose_job(
         label = continuation.earlier[0].label
         _explain_continuation(call, label.name, continuation, options)
         await resuming.warn_of_regrouping(call, continuation.earlier, sweep)
-        _warn_of_forgotten(call, continuation, len(sweep.rows))
+        _count_unknown(call, continuation, options, len(sweep.rows))
         return continuation, str(label)
     if resumes and sweep.rows:
         call.err(
@@ -357,17 +357,20 @@ def _warn_of_outdated(call: Call, records: Sequence[Record]) -> None:
         )
 
 
-def _warn_of_forgotten(call: Call, continuation: Continuation, count: int) -> None:
-    """Say so if rows without an earlier task may have had one. The oldest go first."""
+def _count_unknown(
+    call: Call, continuation: Continuation, options: Options, count: int
+) -> None:
+    """Say how many rows have no earlier task. Any of them may have had one once."""
     known = len(continuation.reused) + len(continuation.replaced)
     unknown = count - known - len(continuation.outdated)
-    is_forgotten = call.core.queue.purged.covers
-    jobs = [job for job in map(Label, continuation.jobs) if is_forgotten(job.key)]
-    if unknown > 0 and jobs:
-        call.err(
-            f"{min(jobs).name} has lost some of its tasks, so {counted(unknown)} may "
-            f"repeat earlier work. {_forgetting(call)}"
-        )
+    if unknown > 0:
+        why = f". {_forgetting(call)}" if call.core.queue.purged.intervals else ""
+        rows = counted(unknown, _unit(options))
+        call.err(f"running {rows} with no earlier run on record{why}")
+
+
+def _unit(options: Options) -> str:
+    return "task" if "--max-args" in options or "--pipepart" in options else "value"
 
 
 def _forgetting(call: Call) -> str:
@@ -414,7 +417,7 @@ def _explain_continuation(
 ) -> None:
     """Tell the user which earlier tasks the map attaches to or skips."""
     resumes = _resumes(options)
-    unit = "task" if "--max-args" in options or "--pipepart" in options else "value"
+    unit = _unit(options)
     reused = continuation.reused.values()
     states = [continuation.earlier.head(index)[2] for index in reused]
     done = states.count(State.DONE)

@@ -9,7 +9,7 @@ import pytest
 
 from records.ways import Way
 from tests.support.clusters.every_way import in_ways
-from tests.support.helpers import copy_program
+from tests.support.helpers import copy_program, until
 from tests.support.tiers import extra
 
 PORTIONS = """
@@ -27,6 +27,7 @@ TWO_ARE_DONE = (
     """until leoronic_jobs --json | grep -q '"done": 2'; do sleep 0.1; done"""
 )
 NUMBERS = [str(number) for number in range(1, 10)]
+UNKNOWN = "running 1 value with no earlier run on record"
 plain = in_ways(Way.PLAIN)
 
 
@@ -67,6 +68,20 @@ def test_a_script_that_is_edited_meanwhile_is_the_same_for_all(caller):
         leoronic_map 'sh s.sh {{}}' -- in/* &
         {TWO_ARE_DONE}; echo 'echo newer' >s.sh; rm ../hold; wait $!"""
     assert caller.check(script).split() == ["old"] * 9
+
+
+@plain
+@pytest.mark.parametrize("option", ["--resume", ""])
+def test_a_caller_that_dies_while_adding_converts_each_file_once(caller, option):
+    line = f"leoronic_map {option} 'sed -i s/$/x/ {{}}' -- in/*"
+    caller.check(f"{FILES} touch ../hold; {line} &>/dev/null & {TWO_ARE_DONE}")
+    caller.node.kill9()
+    (caller.top / "hold").unlink()
+    caller.node.start()
+    caller.node.call("leoronic_drain")
+    until("the worker is back", lambda: caller.node.ready() == [caller.worker.address])
+    caller.check(line)
+    assert caller.check("cat in/*").split() == [f"{number}x" for number in NUMBERS]
 
 
 @plain
@@ -114,10 +129,21 @@ def test_resume_says_first_that_earlier_tasks_are_forgotten(caller):
     line = "leoronic_map --name job --resume 'echo {} >&2' -- a b c"
     none = "there is no earlier job of this line to resume, so all values run"
     assert caller.sh(line)[2].startswith(f"leoronic: {none}")
-    assert "forgotten" not in caller.sh(line + " d")[2]
-    caller.node.call("leoronic_clean", caller.node.rows()[0]["id"])
+    assert "on record" not in caller.sh(line)[2]
+    assert UNKNOWN in caller.sh(line + " d")[2]
+    caller.node.call("leoronic_clean", caller.node.rows()[1]["id"])
     *_, warning, repeated = caller.sh(line)[2].splitlines()
-    assert "job has lost some of its tasks, so 1 task may repeat" in warning
-    assert repeated == "a"
+    assert f"{UNKNOWN}. Finished tasks are forgotten" in warning and repeated == "b"
     caller.check("leoronic_clean")
     assert caller.sh(line)[2].startswith(f"leoronic: {none}")
+
+
+@plain
+def test_resume_says_so_too_if_a_whole_older_job_is_forgotten(caller):
+    line = "leoronic_map --name job %s 'echo {} >&2' -- %s\n"
+    caller.check(line % ("", "a"))
+    (older,) = caller.node.rows()
+    caller.check(line % ("", "b"))
+    caller.node.call("leoronic_clean", older["id"])
+    *_, warning, repeated = caller.sh(line % ("--resume", "a b"))[2].splitlines()
+    assert UNKNOWN in warning and repeated == "a"
