@@ -188,10 +188,11 @@ class History:
         return self._compared[path, version]
 
     async def is_any_on_disk(self, path: str, versions: Iterable[str]) -> bool:
-        """Like `is_on_disk`, for several versions in one step."""
+        """Like `is_on_disk`, for several versions in at most one step."""
         digests = list(filter(DIGEST.fullmatch, dict.fromkeys(versions)))
-        await self._ask([Question(path, digest) for digest in digests])
-        return any([self._compared[path, digest] for digest in digests])
+        if not any([self._compared.get((path, digest)) for digest in digests]):
+            await self._ask([Question(path, digest) for digest in digests])
+        return any([self._compared.get((path, digest)) for digest in digests])
 
     async def _ask(self, questions: Sequence[Question]) -> None:
         new = [each for each in questions if each[:2] not in self._compared]

@@ -60,6 +60,17 @@ def test_only_the_rows_that_run_are_sent(caller, copying, from_ghost):
         ]
 
 
+@pytest.mark.parametrize("way", [Way.PLAIN, extra(Way.LOCAL)])
+def test_no_unchanged_result_is_read(caller):
+    """The list of values is an input too, and no result has to be compared with it."""
+    line = "ls in/* | leoronic_map --name job --resume 'cat {} >out/{/}'\n"
+    times_of_access = "stat -c %x out/*"
+    before = caller.check(FILES + line + times_of_access)
+    assert caller.check(line + times_of_access) == before
+    if caller.check(f"cat out/* >/dev/null; {times_of_access}") == before:
+        pytest.skip("this file system does not note when a file is read")
+
+
 @plain
 def test_what_all_tasks_share_makes_all_run_again(caller):
     line = resume("'sh s.sh {}'")
