@@ -85,13 +85,17 @@ def library_on(laptop, write, count):
 def running(laptop, folder, command):
     """Start a command, and yield a function that reads its terminal for a time."""
     with on_a_terminal(laptop, f"{FIND} | {command}; echo The end.", folder) as screen:
+        has_ended = False
 
         def has_ended_within(seconds):
+            nonlocal has_ended
             end = time.monotonic() + seconds
-            while select.select([screen], [], [], max(end - time.monotonic(), 0))[0]:
-                if b"The end." in os.read(screen, 65536):
-                    return True
-            return False
+            while not has_ended:
+                left_s = max(end - time.monotonic(), 0)
+                if not select.select([screen], [], [], left_s)[0]:
+                    break
+                has_ended = b"The end." in os.read(screen, 65536)
+            return has_ended
 
         yield has_ended_within
 
@@ -153,9 +157,11 @@ def photos_by_parallel(write, count):
         folder = library_on(lan.first, write, count)
         parallel += " --cleanup --transferfile {} --return out/{}"
         line = shlex.quote(TIMED % f"({HALVE})")
-        limit = f"timeout -s KILL {2 * WINDOW_S + LAST_TASKS_S}"
+        # After this signal, parallel waits for the tasks that it has started.
+        limit = f"timeout --foreground -s HUP {2 * WINDOW_S + LAST_TASKS_S}"
         with running(lan.first, folder, f"{limit} {parallel} {line} &>../log") as wait:
             periods = watch(lan, wait)
+            assert wait(TIMEOUT_S)
         runs = timed_runs((lan.first.user_home / "log").read_text())
         for name, shares in periods.items():
             print_shares(f"parallel, {name}", shares, runs)
