@@ -15,6 +15,15 @@ from tests.support.tiers import extra
 
 pytestmark = pytest.mark.slow
 PORTIONS = "\nWHOLE_ROWS_MAX, FIRST_ROWS, PORTION_ROWS = 4, 2, 4\n"
+# This lists in ../asked each question about a file in the folder `counted`.
+COUNTING = """
+def have_versions(site, request, answer=have_versions):
+    for path, _, _ in request[1]:
+        if path.startswith("counted/"):
+            with open(request[0] + "/../asked", "a") as file:
+                print(path, file=file)
+    return answer(site, request)
+"""
 FILES = "mkdir in out ../out; for n in {1..9}; do echo $n >in/$n; done\n"
 NUMBERS = [str(number) for number in range(1, 10)]
 SAME_SIZE_AND_TIME = "cp -p {0} ../old; echo 0 >{0}; touch -r ../old {0}"
@@ -26,6 +35,8 @@ def program_of_users(tmp_path_factory):
     program = copy_program(tmp_path_factory.mktemp("screening") / "program")
     with (program / "commands/inputs/portions.py").open("a") as file:
         file.write(PORTIONS)
+    with (program / "commands/inputs/versions_in_place.py").open("a") as file:
+        file.write(COUNTING)
     return program
 
 
@@ -60,15 +71,12 @@ def test_only_the_rows_that_run_are_sent(caller, copying, from_ghost):
         ]
 
 
-@pytest.mark.parametrize("way", [Way.PLAIN, extra(Way.LOCAL)])
-def test_no_unchanged_result_is_read(caller):
-    """The list of values is an input too, and no result has to be compared with it."""
-    line = "ls in/* | leoronic_map --name job --resume 'cat {} >out/{/}'\n"
-    times_of_access = "stat -c %x out/*"
-    before = caller.check(FILES + line + times_of_access)
-    assert caller.check(line + times_of_access) == before
-    if caller.check(f"cat out/* >/dev/null; {times_of_access}") == before:
-        pytest.skip("this file system does not note when a file is read")
+@plain
+def test_each_result_is_compared_only_with_what_was_delivered(caller):
+    """Comparing it with the list of values too would mean reading it."""
+    line = "ls in/* | leoronic_map --name job --resume 'cat {} >counted/{/}'\n"
+    asked = caller.check(f"{FILES} mkdir counted; {line}{line} cat ../asked")
+    assert sorted(asked.split()) == [f"counted/{number}" for number in NUMBERS]
 
 
 @plain
