@@ -284,7 +284,11 @@ class Departure:
             if not self._is_kept(Content(file.size, file.digest)):
                 return ALL_INPUTS
         trace = core.scheduler.traces.of(record)
-        return "" if not trace or self._is_kept(trace) else "your programs"
+        if trace is None:
+            return ""
+        # Without the record that names it, the next leader may choose another trace.
+        is_named = self._is_current(core.scheduler.traces.maker_of(record))
+        return "" if is_named and self._is_kept(trace) else "your programs"
 
     def _is_kept(self, content: Content) -> bool:
         places = self._core.inventory.places(content.digest)
@@ -298,10 +302,17 @@ class Departure:
         core = self._core
         if core.me.writer in self._keepers:
             return not core.missing_files(record)
+        has_record = self._is_current(record.key)
+        return has_record and core.acknowledger.is_safe(record, self._in_memory)
+
+    def _is_current(self, key: str) -> bool:
+        """Return whether a comrade that stays has this version of a record."""
+        core = self._core
+        if core.me.writer in self._keepers:
+            return True
         ids = (self._staying[writer].node_id for writer in self._keepers)
         boxes = filter(None, map(core.replicas.boxes.get, ids))
-        has_record = any(box.was_equal and not box.lacks(record.key) for box in boxes)
-        return has_record and core.acknowledger.is_safe(record, self._in_memory)
+        return any(box.was_equal and not box.lacks(key) for box in boxes)
 
     def _could_run(self, record: Record, types: set[str]) -> _Decision:
         scheduler = self._core.scheduler

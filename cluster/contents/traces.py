@@ -116,6 +116,11 @@ class Traces:
         trace = self._traces.get(record.label)
         return None if trace is None else trace.content
 
+    def maker_of(self, record: Record) -> str:
+        """Return the key of the task whose record names that trace, or ''."""
+        trace = self._traces.get(record.label)
+        return "" if trace is None else trace.task
+
     def hear(self, offers: Sequence[Offer]) -> None:
         """Learn what the nodes that are present announce."""
         packs = {k: v for offer in offers for k, v in offer["packs"].items()}

@@ -30,6 +30,7 @@ class Notifying(Faulty):
         self.jobs_rng = random.Random(f"notices {seed}")
         self.notices = {}  # a subject -> its machine
         self.ends = {}  # by subject
+        self._tickets = {}  # of the adds, by key
 
     def harm(self, name, how, other=""):
         """A notice does not survive the loss of a disk, so only kill the node."""
@@ -93,7 +94,13 @@ class Notifying(Faulty):
         self.judge.check(
             subject not in self.ends, "never early", "%s grows", subject.job
         )
-        self.add_list(comrade.host.name, tasks)
+        ticket = self.add_list(comrade.host.name, tasks)
+        self._tickets.update((task.key, ticket) for task in tasks)
+
+    def _was_added(self, key):
+        """A hanging disk may still store the tasks of an add that has been refused."""
+        answer = self.judge.acks.get(self._tickets.get(key))
+        return key in self.judge.kept["add"] and not (answer and answer.error)
 
     def _add_rest(self, comrade, subject, tasks):
         self._add_batch(comrade, subject, tasks)
@@ -118,7 +125,7 @@ class Notifying(Faulty):
 
     def _check_end(self, core, subject, end):
         check, done = self.judge.check, 0
-        added = [key for key, _ in subject.listed() if key in self.judge.kept["add"]]
+        added = [key for key, _ in subject.listed() if self._was_added(key)]
         check(sum(end) >= len(added), "never early", "%s of %s", end, added)
         for record in filter(None, map(core.queue.records.get, added)):
             if record.state in UNFINISHED:

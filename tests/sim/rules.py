@@ -139,9 +139,9 @@ def refute_nothing(self, key, run_key, phase, **detail):
         ADVANCE(self, key, run_key, phase, **detail)
 
 
-def forget_order(self, theirs):
+def forget_order(self, *args):
     known = self.lamport
-    is_just_so, self.lamport = JOIN(self, theirs), known
+    is_just_so, self.lamport = JOIN(self, *args), known
     return is_just_so
 
 
@@ -290,7 +290,11 @@ rule(
     (replication, "DIFFERS", 1e9),
     histories.test_a_change_that_was_never_sent_is_found_by_comparing,
 )
-rule("a purged task does not return", (Purged, "covers", no), random_seeds, 14)
+rule(
+    "a purged task does not return",
+    (Purged, "covers", no),
+    stored.test_a_record_that_arrives_after_its_purge_is_dropped,
+)
 rule(
     "a later task is younger",
     (Queue, "join", forget_order),

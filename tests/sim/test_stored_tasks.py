@@ -2,6 +2,7 @@
 
 import pytest
 
+from records.encoding import text_of
 from records.needs import File
 from records.record import State
 from tests.sim.faults import SHAPES
@@ -128,6 +129,18 @@ def test_a_returning_node_brings_its_new_tasks_but_no_purged_ones():
     finish(world)
     assert list(world.node("a").queue.records) == [key]
     assert len(begun(world)) == 4 + 1
+
+
+def test_a_record_that_arrives_after_its_purge_is_dropped():
+    world = cluster(2)
+    (key,) = added(world, "a")
+    queue = world.node("a").queue
+    delayed = text_of(queue.records[key])
+    finish(world)
+    world.keep(0)
+    assert world.until(lambda: not queue.records, 10)
+    queue.merge([delayed])
+    assert not queue.records
 
 
 def test_a_purge_outlives_a_loss_of_power_whole_or_not_at_all():

@@ -23,6 +23,7 @@ from tests.support.tiers import extra_after
 pytestmark = pytest.mark.medium
 SEEDS = range(int(os.environ.get("LEORONIC_SIM_SEEDS", 20)))
 MIXED_MACHINES = [seed for seed in (82, 264, 283) if seed not in SEEDS]
+RIVAL_TRACES = [seed for seed in (58,) if seed not in SEEDS]
 TASKS = 24
 JOBS = [
     "rare +convert",
@@ -192,7 +193,7 @@ def map_of_types(laptop, extensions):
     assert laptop.world.until(lambda: laptop.core.scheduler.unfinished, 5)
 
 
-@pytest.mark.parametrize("seed", extra_after(6, SEEDS))
+@pytest.mark.parametrize("seed", [*RIVAL_TRACES, *extra_after(6, SEEDS)])
 def test_it_is_said_only_once_the_trace_serves_every_type_of_file(seed):
     laptop = Laptop({"b": "old", "c": "old"}, seed)
     first = random.Random(seed).choices(["jpg", "jpg", "gif"], k=6)
