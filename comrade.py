@@ -28,7 +28,6 @@ if __name__ == "__main__":
     become("comrade")
 
 import errno
-import socket
 import time
 from typing import Callable, Sequence, cast
 
@@ -41,13 +40,12 @@ from commands.port import usage
 from commands.port.wording import counted
 from commands.tasks import doctor
 from node.config import node_settings, setting_slips
-from node.config.cookie import COOKIE_NAME, cookie_places, find_cookie, make_cookie
 from node.config.homes import is_same_place, place_of
 from node.contents.content_store import DIGEST
 from node.errors import Misuse, Quit
 from node.futures import spawn
 from node.kernel import resources
-from node.links import beacons, discovery
+from node.links import discovery
 from node.links.address_book import AddressBook
 from node.links.keyring import Keyring
 from node.links.nat import NatDetector
@@ -57,12 +55,12 @@ from node.loop import clock
 from node.patterns import Searcher
 from node.relay import Relay
 from node.running import own_scope
-from node.software import system
 from node.state.state_directory import mark_used
 from node.terminal import SPELLING, proclaim, say, show
 from node.transfer.cleaning import Sweeper
 from node.version import VERSION
 from records.units import format_size
+from roles import getting_cookie
 from roles.machine import Machine
 from roles.output_readers import serve_readers
 from roles.starting import Startup
@@ -94,12 +92,12 @@ SETTINGS_HEADING = "\nSettings (environment variables, with their current values
 class Comrade(Machine[Core]):
     """The parts of one comrade."""
 
-    def __init__(self, config: node_settings.Settings) -> None:
+    def __init__(self, config: node_settings.Settings, is_first: bool = False) -> None:
+        """`is_first`: it has just asked on the LAN, and no cluster has answered."""
         super().__init__(config)
         self._start = Startup(config, self.loop, self.tell)
-        self.keyring = Keyring(
-            self.loop, self, config, config.home, self._find_cookie()
-        )
+        cookie = getting_cookie.of_comrade(config, self.tell, is_first)
+        self.keyring = Keyring(self.loop, self, config, config.home, cookie)
         self._searcher = Searcher()
         self.core = self._load()
         self.links = self._listen()
@@ -120,27 +118,6 @@ class Comrade(Machine[Core]):
         self._announced: dict[str, str] | None = None
 
     # --- starting ---------------------------------------------------------------------
-
-    def _find_cookie(self) -> bytes:
-        """Read the cluster's cookie, or create one.
-
-        If a cluster already answers on the LAN, explain how to join it instead.
-        """
-        config = self.config
-        cookie = find_cookie(config, self.tell)
-        if cookie:
-            return cookie
-        networks = beacons.networks() if config.discovery else ()
-        found = beacons.find_cluster(config.port) if networks else ()
-        if found:
-            raise Misuse(_how_to_join(config, list(found)))
-        cookie = make_cookie(config, self.tell)
-        if config.discovery and not networks:
-            self.tell(
-                "there is no network now. To join an existing cluster later, replace "
-                "this cookie with the cluster's and start again"
-            )
-        return cookie
 
     def _load(self) -> Core:
         """Create the core, with the tasks and facts that are on disk."""
@@ -413,24 +390,7 @@ class Comrade(Machine[Core]):
 # --- the program ----------------------------------------------------------------------
 
 
-def _how_to_join(config: node_settings.Settings, found: Sequence[str]) -> str:
-    """Return the message that explains how to join a cluster found on the LAN.
-
-    Who runs that cluster, and from which folder, is not known here.
-    """
-    with socket.socket(type=socket.SOCK_DGRAM) as probe:
-        probe.connect((found[0], config.port))  # This sends nothing.
-        own = f"{system.user_name()}@{probe.getsockname()[0]}"
-    return (
-        f"there is a cluster already, at {', '.join(found)}. To join it, do one of "
-        f"these:\n  - have its owner type this there: leoronic join {own}\n"
-        f"  - copy the owner's file {COOKIE_NAME} to {cookie_places(config)[0]},\n"
-        "    and start again\n"
-        "  For a cluster of your own, start once with LEORONIC_DISCOVERY=off."
-    )
-
-
-def detach(config: node_settings.Settings) -> int:
+def detach(config: node_settings.Settings, is_first: bool) -> int:
     """Start a comrade in the background, and return once it is ready.
 
     This forks before any thread exists. The child keeps the user's stdout until it has
@@ -448,7 +408,7 @@ def detach(config: node_settings.Settings) -> int:
     os.close(ready_in)
     os.setsid()
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
-    comrade = Comrade(config)
+    comrade = Comrade(config, is_first)
     log = os.path.join(config.home, "log")
 
     def on_ready(line: str) -> None:
@@ -482,7 +442,11 @@ def main(args: Sequence[str]) -> int:
             text += SETTINGS_HEADING
             text += node_settings.help_table(config, *resources.measure()[:2])
         return show(text)
+    try:
+        is_first = getting_cookie.prepare_comrade(config)
+    except KeyboardInterrupt:  # After --background, 0 would mean that it is running.
+        return Misuse.code if option else 0
     if option == "--background":
-        return detach(config)
-    Comrade(config).run(proclaim)
+        return detach(config, is_first)
+    Comrade(config, is_first).run(proclaim)
     return 0

@@ -34,7 +34,6 @@ from commands.control import Control
 from commands.port import usage
 from commands.port.wording import counted
 from node.config import node_settings
-from node.config.cookie import cookie_places, find_cookie
 from node.config.homes import is_same_place, place_of
 from node.errors import Misuse
 from node.futures import spawn
@@ -50,6 +49,7 @@ from node.transfer.downloads import Download
 from node.transfer.serving import RELAY
 from records.record import Record
 from records.units import format_size
+from roles import getting_cookie
 from roles.machine import Machine
 from roles.starting import Startup
 
@@ -79,11 +79,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
     def __init__(self, config: node_settings.Settings, wanted: str) -> None:
         super().__init__(config)
         self._start = Startup(config, self.loop, self.tell)
-        cookie = find_cookie(config, self.tell)
-        if not cookie:
-            where = cookie_places(config)[0]
-            text = "there is no cookie at %s. Copy it from a comrade's folder"
-            raise Misuse(text % where)
+        cookie = getting_cookie.of_ghost(config, self.tell)
         self.keyring = Keyring(self.loop, self, config, config.home, cookie)
         self.choice = ghostcore.Attachment(wanted, _random_fraction)
         self.links: dict[str, net.Link] = {}
@@ -192,8 +188,12 @@ class Ghost(Machine[ghostcore.GhostCore]):
 
     def on_hint(self, address: str, node: str, is_ours: bool) -> None:
         """Try a comrade that has announced itself."""
-        if is_ours and not self.core.peer:
+        if self.core.peer:
+            return
+        if is_ours:
             self.choice.find(address)
+        elif len(self._dial_errors) < DIALS_SHOWN:
+            self._dial_errors[address] = str(net.LinkEnd.WRONG_COOKIE.value)
 
     def dial(self, address: str) -> None:
         """Connect to a comrade, to become its ghost."""
@@ -300,8 +300,12 @@ def main(args: Sequence[str]) -> int:
         raise Misuse(text % wanted)
     while True:
         config = node_settings.read_settings(os.environ, program, "ghost")
+        named = [wanted] if node_settings.is_unicast(wanted) else config.peers
         try:
+            getting_cookie.prepare_ghost(config, named)
             Ghost(config, wanted).run()
+            return 0
+        except KeyboardInterrupt:  # Only the question for the code raises it.
             return 0
         except InUse:
             if "HOME" in config.given:  # Otherwise, try the next default home.

@@ -158,10 +158,14 @@ _ENTRIES = (
     VerbEntry("boot_image", "commands.boot.boot_image", MACHINES, is_program=True),
     VerbEntry("update", "commands.setup.update", MACHINES, is_program=True),
     VerbEntry("borrow", "commands.borrow.borrow", MACHINES, is_program=True),
+    VerbEntry("cookie", "commands.setup.show_cookie", MACHINES, is_program=True),
     VerbEntry("new_cookie", "commands.machines.new_cookie", MACHINES, is_late=True),
     VerbEntry("help", "commands.manual.help", OTHER, is_program=True, function="help_"),
     VerbEntry("version", "commands.manual.help", OTHER, is_program=True),
-    # For the functions, the page, borrow and update.
+    # For the functions, the page, cookie, borrow and update.
+    VerbEntry(
+        "cookie_code", "commands.machines.new_cookie", local=_always, is_late=True
+    ),
     VerbEntry("complete", "commands.completion", is_late=True),
     VerbEntry("view", "commands.web.views", is_late=True),
     VerbEntry("borrowable", "commands.borrow.borrowable", is_late=True),

@@ -90,7 +90,10 @@ class LinkEnd(Enum):
         "Its Python needs the module ssl",
     )
     WRONG_COOKIE = LinkProblem(
-        "it has another cookie", "copy one machine's cookie file to the others"
+        "it has another cookie",
+        "to join the two without losing a task, stop one, remove its file "
+        ".leoronic_cookie (in Leoronic's folder, and any in the home directory), and "
+        "start it again in a terminal. It then asks for the other's code",
     )
     NO_TLS = LinkProblem(
         "it has the cookie, but encryption could not be agreed with it",

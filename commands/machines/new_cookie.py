@@ -1,10 +1,11 @@
-"""Replacing the cluster's cookie while it runs; keyring.py spreads the new one."""
+"""A running cluster's cookie: its code, and replacing it (see keyring.py)."""
 
 from __future__ import annotations
 
 from commands.machines.nodes import KnownNode, own_nodes, runs_from_image
 from commands.port.call import Call
 from commands.port.errors import invalid_argument, parse_seconds
+from node.config.cookie_code import code_of
 from node.links.keyring import GRACE_S_MAX
 from node.links.services import Service
 from records.units import format_duration
@@ -12,6 +13,12 @@ from records.units import format_duration
 GRACE_S_MIN = 10.0  # every linked node has the new cookie by then
 SPREAD_S = 5.0  # to wait for one node; it normally takes milliseconds
 POLL_S = 0.05
+
+
+async def cookie_code(call: Call) -> None:
+    """leoronic_cookie_code: print the newest cookie's code, for leoronic_cookie."""
+    call.parse(0, 0)
+    call.line(code_of(call.role.keyring.newest))
 
 
 async def new_cookie(call: Call) -> int:
@@ -22,7 +29,7 @@ async def new_cookie(call: Call) -> int:
     after that, copy the file to it. Returns 1 if some node does not have it.
 
     This does not lock out someone who has the old cookie. For that, stop all
-    nodes, remove the file, start one node and copy its new file to the others.
+    nodes, remove the file from each, start one, and give the others its code.
 
     --grace T   how long the old cookie is still accepted: 10s to 366d
                 (default 1d)

@@ -1,7 +1,8 @@
 """The cluster's cookie: the shared secret that lets a node join.
 
 `find_cookie` and `make_cookie` are separate steps because, between them, a node without
-a cookie listens for a cluster that has one. Every error is a Misuse that names the fix.
+a cookie listens for a cluster that has one (roles/getting_cookie.py). Every error is a
+Misuse that names the fix.
 
 Invariants
 1. A cookie is overwritten only by its successor (keyring.py), and is not visible until
@@ -13,16 +14,15 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
-from typing import Callable, Collection, Iterator
+from typing import Callable, Collection, Iterator, Sequence
 
 from node import text
+from node.config.cookie_code import COOKIE, new_cookie
 from node.disk import discard, sync
 from node.errors import Misuse
 from records.compat import Protocol
 
 COOKIE_NAME = ".leoronic_cookie"
-COOKIE = re.compile(rb"[ -~]{16,1024}")  # a passphrase of the user's own will do
 INSTALLED = "installed"  # marks a program folder that a package manager owns
 FILE_BYTES_MAX = 8192
 LOOSE = 0o077  # permissions that only the owner may have
@@ -54,6 +54,11 @@ def cookie_places(settings: CookieSettings) -> list[str]:
     if settings.user_home and os.path.exists(os.path.join(settings.program, INSTALLED)):
         folders = [settings.user_home]
     return [os.path.join(folder, COOKIE_NAME) for folder in folders if folder]
+
+
+def has_cookie(settings: CookieSettings) -> bool:
+    """Return whether there is a cookie file, however unusable."""
+    return any(map(os.path.lexists, cookie_places(settings)))
 
 
 def find_cookie(settings: CookieSettings, tell: Tell) -> bytes:
@@ -140,17 +145,40 @@ def make_cookie(settings: CookieSettings, tell: Tell) -> bytes:
 
     If another process creates one first, that one is used.
     """
-    secret = os.urandom(32).hex().encode("ascii")
-    places = cookie_places(settings)
+    path = _store(cookie_places(settings), new_cookie(), may_be_loose=True)
+    if path:
+        tell(
+            f"made the cluster's cookie {path}\n  A machine without a copy of it asks "
+            "for a code. To see that: leoronic_cookie"
+        )
+    return find_cookie(settings, tell)
+
+
+def keep_cookie(settings: CookieSettings, secret: bytes, tell: Tell) -> None:
+    """Store the cookie of an existing cluster, if possible where it stays private."""
+    path = _store(cookie_places(settings), secret, may_be_loose=False)
+    if path:
+        tell(f"saved the cluster's cookie as {path}")
+
+
+def _store(places: Sequence[str], secret: bytes, may_be_loose: bool) -> str:
+    """Write a cookie to the first suitable place; return that, or '' if it had one."""
     for path in places:
         with contextlib.suppress(OSError):
-            if _write_cookie(path, secret):
-                tell(f"made the cluster's cookie {path}")
-            return find_cookie(settings, tell)
+            if path == places[-1] or _is_suitable(path, may_be_loose):
+                return path if _write_cookie(path, secret) else ""
     raise Misuse(
         f"the cluster's cookie can't be written to {' or '.join(places)}; "
         "set LEORONIC_COOKIE_FILE to a path where it can"
     )
+
+
+def _is_suitable(path: str, may_be_loose: bool) -> bool:
+    """Return whether a new file would be this user's. On FAT, the mount decides."""
+    with _temporary_copy(path, b"") as temporary:
+        status = os.stat(temporary)
+    is_loose = status.st_mode & LOOSE
+    return status.st_uid == os.geteuid() and (may_be_loose or not is_loose)
 
 
 def _write_cookie(path: str, secret: bytes) -> bool:

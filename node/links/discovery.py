@@ -350,7 +350,10 @@ class Links:
         """Explain why no other comrade may have been found, if one is expected."""
         if self.links:
             return
-        reasons = {address: unmet.why for address, unmet in self._unmet.items()}
+        reasons = {  # The user has been told the remedies for some.
+            address: unmet.why.problem if unmet.how in REPORTED else str(unmet.why)
+            for address, unmet in self._unmet.items()
+        }
         failed = [
             "%s: %s" % each for each in {**self._peers.failures, **reasons}.items()
         ]

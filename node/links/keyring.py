@@ -26,16 +26,16 @@ from typing import Iterable, Sequence
 import net
 from node import wire
 from node.config import cookie
+from node.config.cookie_code import new_cookie, serial_of
 from node.errors import Quit, words
 from node.futures import spawn
 from node.loop import Loop
 from node.tls import openssl
-from node.tls.cookie_keys import RANDOM, CookieKey, key_of
+from node.tls.cookie_keys import CookieKey, key_of
 from records.compat import Protocol
 
 LIST_NAME = "cookies"  # in the state directory: lines of SECONDS COOKIE, newest first
 LIST_LINE = re.compile(rb"(?m)^([0-9]{1,9}) ([ -~]{16,1024})\n")
-RANDOM_BYTES = 32
 SERIAL_LEAD_MAX = 1000  # so that a faulty peer cannot use up the numbers
 GRACE_S_MAX = 366 * 86400.0
 
@@ -50,14 +50,9 @@ class KeyringHost(Protocol):
     def tell(self, text: str) -> None: ...
 
 
-def _serial(secret: bytes) -> int:
-    created = RANDOM.fullmatch(secret)
-    return int(created.group(1) or 0) if created else 0
-
-
 def rank(secret: bytes) -> tuple[int, str]:
     """Return what orders cookies. It does not reveal the secret."""
-    return _serial(secret), key_of(secret).fingerprint.hex()
+    return serial_of(secret), key_of(secret).fingerprint.hex()
 
 
 def prepare(secret: bytes) -> None:
@@ -69,6 +64,23 @@ def prepare(secret: bytes) -> None:
     except OSError as error:
         problem = f"this Python cannot encrypt links ({error})"
         raise Quit(f"{problem}; {openssl.REMEDY}") from None
+
+
+def _read_list(path: str, secret: bytes) -> tuple[list[tuple[bytes, bytes]], float]:
+    """Return the lines of a saved list if it has a cookie, and its age. OSError."""
+    with open(path, "rb") as file:
+        lines = LIST_LINE.findall(file.read())
+        age_s = time.time() - os.fstat(file.fileno()).st_mtime
+    return lines if secret in (each for _, each in lines) else [], age_s
+
+
+def newest_saved(home: str, secret: bytes) -> bytes:
+    """Return the cookie that a node would use, given the one in its cookie file."""
+    try:
+        lines, _ = _read_list(os.path.join(home, LIST_NAME), secret)
+    except OSError:
+        return secret
+    return lines[0][1] if lines else secret
 
 
 class Keyring:
@@ -97,12 +109,10 @@ class Keyring:
 
     def _load(self) -> None:
         try:
-            with open(self._path, "rb") as file:
-                lines = LIST_LINE.findall(file.read())
-                age_s = time.time() - os.fstat(file.fileno()).st_mtime
+            lines, age_s = _read_list(self._path, self.newest)
         except OSError:
             return
-        if self.newest in (secret for _, secret in lines):
+        if lines:
             self.newest = lines[0][1]
             for seconds, secret in lines[1:]:
                 # The wall clock may be wrong, or the whole cluster may have been off.
@@ -131,9 +141,7 @@ class Keyring:
 
     def rotate(self, grace_s: float) -> tuple[int, str]:
         """Create a new cookie and send it to all peers; return its rank."""
-        serial = _serial(self.newest)
-        random_part = os.urandom(RANDOM_BYTES).hex().encode("ascii")
-        self._learn(b"%d-%s" % (serial + 1, random_part), grace_s, source="")
+        self._learn(new_cookie(serial_of(self.newest) + 1), grace_s, source="")
         return rank(self.newest)
 
     def on_link(self, peer: str) -> None:
@@ -145,9 +153,9 @@ class Keyring:
         """Handle a COOKIE frame. KeyError, TypeError, ValueError: it is malformed."""
         secret = str(fields["cookie"]).encode("ascii")
         grace_s = float(fields["grace"])
-        if not _serial(secret) or not 0 <= grace_s <= GRACE_S_MAX:
+        if not serial_of(secret) or not 0 <= grace_s <= GRACE_S_MAX:
             raise ValueError("not a cookie that a node has created")
-        if _serial(secret) > _serial(self.newest) + SERIAL_LEAD_MAX:
+        if serial_of(secret) > serial_of(self.newest) + SERIAL_LEAD_MAX:
             raise ValueError("a cookie from too far ahead")
         self._learn(secret, grace_s, peer)
         if secret != self.newest:

@@ -1,7 +1,7 @@
 """What follows from a cookie: its secret codes, and its public fingerprint.
 
 Beacons broadcast the fingerprint, so anybody can test guesses against it. That is
-hopeless for the 256 random bits that a node creates. Any other cookie counts as a
+hopeless for the 128 random bits that a node creates. Any other cookie counts as a
 passphrase and is stretched first, which makes a guess as slow as a node's start.
 """
 
@@ -14,7 +14,7 @@ from hashlib import blake2b, pbkdf2_hmac
 from records.compat import NamedTuple
 
 CODE_BYTES, FINGERPRINT_BYTES = 32, 16
-# As make_cookie writes it, or with the serial number that leoronic_new_cookie adds.
+# As a node creates it, or with the serial number that leoronic_new_cookie adds.
 RANDOM = re.compile(rb"(?:([1-9][0-9]{0,8})-)?[0-9a-f]{64}")
 STRETCH_ROUNDS = 600_000  # OWASP's figure of 2023 for PBKDF2 with SHA-256
 STRETCH_SALT = b"Leoronic passphrase"  # Nodes that have never met share no other.

@@ -10,7 +10,8 @@ import pytest
 
 from tests.support import requires
 from tests.support.helpers import until
-from tests.support.machines.new_lan import PROMPT, Shell, new_lan
+from tests.support.machines.new_lan import new_lan
+from tests.support.machines.terminals import PROMPT, Shell
 from tests.support.manual_examples import GUIDE, JARGON, examples, fenced
 
 pytestmark = pytest.mark.timeout(1800)  # with debootstrap

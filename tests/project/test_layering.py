@@ -66,7 +66,7 @@ LAYERS = {
     "roles": """result_locations job_answers interims idle_memory kept_copies
         disk_faults
         deliveries node_files output_readers gauges machine_sharing shared_inputs
-        starting import_steps updating node_requests
+        starting getting_cookie import_steps updating node_requests
         job_watch notices notice_services
         machine
         pilot""",

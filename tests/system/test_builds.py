@@ -80,6 +80,7 @@ def test_ccache_works_on_either_side(caller):
     compilers = ["leoronic run ccache gcc"] * 2
     # The preprocessor then changes a file of the cache, which only this machine can do.
     compilers += ["leoronic_undrain &>/dev/null; ccache leoronic run gcc"] * 2
+    compilers += ["CCACHE_PREFIX=leoronic ccache gcc"] * 2
     caller.expect_ways(caller.way, Way.LOCAL)
     for number, compiler in enumerate(compilers):
         script = f"{RUN}echo '#define X {number}' >x.h; {compiler} -I. -c a.c"

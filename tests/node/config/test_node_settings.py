@@ -231,7 +231,7 @@ def write(path, content=HEX + b"\n", mode=0o600):
     return path
 
 
-def test_a_new_cookie_has_256_random_bits_and_is_private(read, tmp_path):
+def test_a_new_cookie_has_64_random_digits_and_is_private(read, tmp_path):
     notices = []
     assert cookie.find_cookie(read(), notices.append) == b""
     with ThreadPoolExecutor(8) as pool:  # Nodes that create it concurrently agree.
