@@ -3,7 +3,7 @@
 A condition is a verb and, after one blank, its argument. Its text is parsed where it
 enters a node, from a user, a record or a frame, and only by this module:
 
-    "queue:is_first; worker:tag  gpu"  --parse-->  ["queue:is_first", "worker:tag gpu"]
+    "queue:is_first; tag  gpu"  --parse-->  ["queue:is_first", "worker:tag gpu"]
 
 Other modules ask a `Condition` for its `kind` and its `argument`, and make one with
 `ConditionKind.TAG.of("gpu")`. `holds` decides the `worker:` conditions, and backlog.py
@@ -149,6 +149,13 @@ class ConditionKind(Enum):
 
 
 _KINDS = {kind.verb: kind for kind in ConditionKind}
+# A user may leave out the prefix of these, as in the first description of Leoronic.
+SHORT_VERBS = {
+    "is_first": ConditionKind.IS_FIRST,
+    "all_with_cmd_done": ConditionKind.ALL_DONE,
+    "tag": ConditionKind.TAG,
+    "has_file": ConditionKind.HAS_FILE,
+}
 ON_ONE_TASK = (ConditionKind.DONE, ConditionKind.AFTER)  # unless `is_on_job`
 ON_COMMANDS = (ConditionKind.ALL_DONE, ConditionKind.ALL_OK)
 ANY_END_WILL_DO = (ConditionKind.DONE, ConditionKind.ALL_DONE)
@@ -203,7 +210,9 @@ def parse(text: str) -> list[Condition]:
     """
     parsed: dict[Condition, None] = {}
     for piece in split_list(text):
-        condition = Condition(" ".join(piece.split(None, 1)) or piece)
+        verb, *argument = piece.split(None, 1) or [piece]
+        verb = SHORT_VERBS[verb].verb if verb in SHORT_VERBS else verb
+        condition = Condition(" ".join([verb, *argument]))
         if condition.kind in ON_COMMANDS:
             try:
                 re.compile(condition.argument)

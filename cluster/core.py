@@ -203,6 +203,7 @@ class Core(Node):
         self._sync_membership()
         self._count_down()
         self._store_speeds()
+        self.turn_by(self.scheduler.end_preferences(self.now))
         if self.scheduler.scan():
             self.turn_by(self.now)
         self.adder.step()

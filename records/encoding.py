@@ -83,9 +83,10 @@ def _content(value: object) -> Content:
 
 
 def _output_file(value: object) -> OutputFile:
-    serial, node, path, start, is_filtered, first, last, tasks, seen = sequence(value)
+    serial, node, path, start, is_filtered, *numbers, is_tagged = sequence(value)
+    first, last, tasks, seen = map(NUMBER, numbers)
     where = text_to(1000)(node), parse_path(path), NUMBER(start), flag(is_filtered)
-    return OutputFile(NUMBER(serial), *where, *map(NUMBER, (first, last, tasks, seen)))
+    return OutputFile(NUMBER(serial), *where, first, last, tasks, seen, flag(is_tagged))
 
 
 def _runs(value: object) -> dict[str, Run]:

@@ -151,6 +151,10 @@ class Needs(NamedTuple):
     halt: int = 0  # with --halt: a number that grows from call to call; see halting.py
     targets: tuple[OutsideTarget, ...] = ()
     disks: Disks = ()  # of the caller's machine; see Record.disks
+    # Only for a seven-field task; see preferring.py. The requirements that its command
+    # cannot do without, and whether another task has added it.
+    programs: tuple[str, ...] = ()
+    is_nested: bool = False
 
     @property
     def common(self) -> Needs:
@@ -261,6 +265,7 @@ CONDITIONS_MAX = FILES_MAX + 1000  # --keep-names adds one for each file
 CONDITION_BYTES_MAX = 10000
 PATH_BYTES_MAX = 5000
 RETRIES_MAX = 100
+PROGRAMS_MAX = 20  # that one seven-field task prefers to find
 RESOURCES_MAX, UNITS_MAX = 100, 1000  # kinds of one node or task; units of each
 RESOURCE_NAME = re.compile("[a-z][a-z0-9_]{0,39}")
 _mode = number_to(0o777)
@@ -476,6 +481,8 @@ NEEDS: dict[str, tuple[str, Parser[object]]] = {  # field of Needs -> JSON name,
     "halt": ("halt", NUMBER),
     "targets": ("to", many(_target, TARGETS_MAX)),
     "disks": ("disks", parse_disks),
+    "programs": ("prog", many(parse_path, PROGRAMS_MAX)),
+    "is_nested": ("nested", flag),
 }
 _NEEDS_IN_ORDER = dict(NEEDS[field] for field in Needs._fields)
 _USUAL_NEEDS: dict[str, object] = dict(zip(_NEEDS_IN_ORDER, NO_NEEDS))

@@ -108,6 +108,7 @@ class OutputFile(NamedTuple):
     last: int = 0
     tasks: int = 0
     seen: int = 0  # the order up to which all tries have been printed
+    is_tagged: bool = False  # --tag
 
     def is_same(self, other: OutputFile) -> bool:
         """Return whether both are about one file."""
@@ -348,6 +349,7 @@ class Shape(NamedTuple):
     is_bulky: bool  # it has large inputs, and runs only where they are
     demands: Submitter | None  # the relevant fields of its Submitter; see `demands_of`
     restrictions: Restrictions
+    is_overdue: bool = False  # it no longer prefers nodes with its programs
 
 
 _TOLD_BY_A_RUN = State.DONE, State.RUNNING

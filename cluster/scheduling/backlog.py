@@ -28,6 +28,7 @@ from cluster.scheduling.eligibility import asks_of
 from cluster.scheduling.job_index import JobIndex
 from cluster.scheduling.job_programs import JobPrograms
 from cluster.scheduling.peaks import Peaks, size_class
+from cluster.scheduling.preferring import Preferences
 from cluster.scheduling.verdicts import Verdicts
 from cluster.scheduling.waiting_groups import (
     WaitingGroups,
@@ -91,6 +92,7 @@ class Backlog:
         self.groups = WaitingGroups()
         self.peaks = Peaks()
         self.programs = JobPrograms()
+        self.preferences = Preferences()
         self.countdowns: Countdowns | None = None  # until a task has --at
         # What holds tasks back -> the keys of those tasks.
         self.wanted: dict[Condition, set[str]] = {}  # `worker:` conditions
@@ -124,6 +126,7 @@ class Backlog:
         elif record.runs and self.peaks.learn(record):
             self.place_later(self.queue.labels[record.label])
         if old is not new:
+            self.preferences.on_change(record, new, self.requirements, self.wanted)
             for condition in record.needs.conditions:
                 # A second copy needs to know where the conditions hold, too.
                 may_race = record.needs.race and condition.kind.is_worker
@@ -158,11 +161,16 @@ class Backlog:
             self.searches.pop(condition, None)
 
     def _count_requirements(self, record: Record, step: int) -> None:
-        if record.needs.submitter is not None:
-            for text in lookups_for(record.needs.submitter):
-                self.requirements[text] += step
-                if not self.requirements[text]:
-                    del self.requirements[text]
+        submitter = record.needs.submitter
+        for text in lookups_for(submitter) if submitter else record.needs.programs:
+            self.requirements[text] += step
+            if not self.requirements[text]:
+                del self.requirements[text]
+
+    def end_preferences(self, now: float) -> float:
+        """Let tasks prefer no node once that is overdue. Return when to call again."""
+        self.place_later(self.preferences.step(now, self.queue.records.live))
+        return self.preferences.next_at
 
     def _on_verdict(self, record: Record, keys: list[str] | None) -> None:
         """Place again the tasks with these keys, or for None the task's whole job."""
@@ -244,8 +252,10 @@ class Backlog:
             is_bulky=bool(large),
             demands=demands_of(needs.submitter),
             restrictions=self.verdicts.restrictions(record),
+            is_overdue=record.key in self.preferences.overdue,
         )
         self.groups.move(record, shape)
+        self.preferences.on_ready(record)
 
     def held_s(self, record: Record) -> float | None:
         """Return how long --at still holds a task back; None if it does not."""

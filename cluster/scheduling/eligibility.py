@@ -28,6 +28,7 @@ from math import ceil
 from operator import attrgetter
 from typing import Sequence
 
+from cluster.scheduling.capacity import Worker
 from cluster.scheduling.disk_rules import awaited_disk, lacks_room_for_result
 from cluster.scheduling.fallbacks import other_programs, unseen_files
 from cluster.scheduling.pairing import Pairing, Rule
@@ -45,6 +46,7 @@ from records.ways import Way, was_cut_off_at_home
 LEASES_MAX = 2  # after so many expired leases, a task avoids borrowed nodes
 ALIKE = 0.9  # machines with the same memory modules report slightly different sizes
 LEASE_TOO_SHORT = "it may take longer than this borrowed node stays"
+LOOKING_UP = "its programs are being looked up"
 
 
 # The fields of Needs that no rule reads as they are, or that differ within a job.
@@ -132,6 +134,36 @@ def _is_looking_up(pairing: Pairing) -> bool:
     if home and pairing.uses_other_programs and home not in meets:
         return True
     return any(text not in meets for text in requirements_for(pairing))
+
+
+def _preferred_worker(pairing: Pairing) -> Worker | None:
+    """Return a worker to which one without a seven-field task's programs leaves it."""
+    context = pairing.context
+    record = pairing.record
+    preferences = context.preferences
+    if all(map(pairing.worker.meets.get, pairing.needs.programs)):
+        return None
+    if record.key in preferences.overdue:
+        return None
+    for other in context.workers.values():
+        if (
+            other.is_open
+            and other is not pairing.worker
+            and preferences.may_have_programs(other, record)
+            and preferences.may_meet_conditions(other, record)
+            and Pairing(context, other, record, pairing.now).passes(CAPACITY)
+        ):
+            return other
+    return None
+
+
+def _preference(pairing: Pairing) -> str:
+    other = _preferred_worker(pairing)
+    programs = pairing.needs.programs
+    lacked = [text for text in programs if pairing.worker.meets.get(text) is False]
+    if not (lacked and other and all(map(other.meets.get, programs))):
+        return LOOKING_UP
+    return f"it lacks {', '.join(shown_requirements(lacked))}, which {other.name} has"
 
 
 def _blamed(pairing: Pairing, blames: frozenset[str]) -> str:
@@ -360,8 +392,7 @@ MORE_ROOM = Rule(
     "the task has run out of room on a disk with as much free space",
     covers_group=lambda p: p.worker.lasting_id in p.restrictions.filled,
 )
-HARDWARE = (
-    CONDITIONS,
+CAPACITY = (
     RESOURCES,
     Rule(
         lambda p: not (p.worker.is_permanent or p.needs.has_workspace),
@@ -384,6 +415,7 @@ HARDWARE = (
     *SIZE.values(),
     MORE_ROOM,
 )
+HARDWARE = (CONDITIONS, *CAPACITY)
 UNSEEN_FILES = Rule(unseen_files, unseen_files, covers_group=_is_way_settled)
 OTHER_PROGRAMS = Rule(other_programs, other_programs, covers_group=_never)
 REQUIREMENTS = Rule(
@@ -417,6 +449,11 @@ SOFTWARE = (
         for_borrow="needing files that were not sent",
     ),
     REQUIREMENTS,
+    Rule(
+        lambda p: p.needs.programs and _preferred_worker(p),
+        _preference,
+        covers_group=_has_no_files,
+    ),
     Rule(
         lambda p: _blamed(p, p.restrictions.avoided),
         _finding,
@@ -454,7 +491,7 @@ PACING = (
         for_borrow="held by --at-most",
     ),
 )
-LOOKUP = Rule(_is_looking_up, "its programs are being looked up")
+LOOKUP = Rule(_is_looking_up, LOOKING_UP)
 HISTORY = (
     *PACING,
     Rule(lambda p: p.needs.disks and awaited_disk(p), awaited_disk),

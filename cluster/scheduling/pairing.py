@@ -11,6 +11,7 @@ from cluster.contents.traces import Traces
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.job_programs import JobPrograms
 from cluster.scheduling.peaks import Peaks
+from cluster.scheduling.preferring import Preferences
 from cluster.scheduling.speeds import Speeds
 from cluster.scheduling.verdicts import Verdicts
 from cluster.scheduling.waiting_groups import WaitingGroups
@@ -34,6 +35,7 @@ class RuleContext(Protocol):
     inventory: Inventory
     groups: WaitingGroups
     peaks: Peaks
+    preferences: Preferences
     programs: JobPrograms
     speeds: Speeds
     traces: Traces

@@ -177,6 +177,7 @@ class Scheduler(Backlog):
                 runs = self._runs_of(writer)
                 worker = self.workers[writer] = Worker(writer, runs, facts, name)
                 worker.reserved = self.peaks.reserved
+                self.preferences.on_worker(worker)
             else:
                 worker.know(facts, name)
             kept = self.queue.records.live.get(worker.kept_for)
@@ -264,6 +265,8 @@ class Scheduler(Backlog):
             record = self._first_for(worker, group, now)
             if record is not None and (best is None or place(record) < place(best)):
                 best = record
+            elif record is None and self.preferences.is_looking_up(worker, group.first):
+                break
         return best
 
     def _kept_tasks(self, worker: Worker) -> list[Record]:

@@ -134,11 +134,12 @@ async def _show_progress(call: Call, adding: AddProgress) -> None:
             call.progress(f"copying the input files to a second machine: {done}")
 
 
-async def add_and_print_ids(call: Call, tasks: list[NewTask]) -> None:
-    """Add tasks, all or none, and print their ids."""
+async def add_and_print_ids(call: Call, tasks: list[NewTask]) -> list[Record]:
+    """Add tasks, all or none, print their ids, and return their records."""
     added = await add_to_queue(call, tasks)
     # The shell reads a line byte by byte, so all ids but the last go as one block. The
     # last is a line of its own, which the shell keeps in LEORONIC_ID.
     await call.print_all(record.shown + "\n" for record in added[:-1])
     for record in added[-1:]:
         call.line(record.shown)
+    return added

@@ -37,7 +37,12 @@ def parse_task(words: Sequence[str]) -> NewTask:
     """Read a task. Its FILES have only names, and its conditions still hold ids."""
     options, fields = split_task("add_task", words)
     needs = parse_needs(tuple(fields[:6]), options)
-    return NewTask(fields[6], needs, checked_name("ID", "".join(fields[7:])))
+    try:
+        return NewTask(fields[6], needs, checked_name("ID", "".join(fields[7:])))
+    except UsageError as error:
+        raise UsageError(
+            f"{error}. FILES and COMMANDS are one quoted word each"
+        ) from None
 
 
 def split_task(verb: str, words: Sequence[str]) -> tuple[Given, Sequence[str]]:
@@ -53,7 +58,7 @@ def split_task(verb: str, words: Sequence[str]) -> tuple[Given, Sequence[str]]:
     if 7 <= len(fields) <= 8:
         return options, fields
     problem = f"a task has 7 fields, or 8 with an ID, and you gave {len(fields)}"
-    if not fields or re.match(r"[0-9.,]+\s*[A-Za-z]{0,3}$", fields[0]):
+    if not fields or re.match(r"[0-9.,]+\s*[A-Za-z]{0,3}(?:$| \d)", fields[0]):
         raise UsageError(
             f'{problem}. Write "" for an empty one, and COMMANDS in quotes'
         )

@@ -34,7 +34,7 @@ def _advice_by_name(verb: str, args: Sequence[str]) -> Iterator[tuple[str, str]]
         value = attached or (words[0] if words else "")
         own = option_parser.meaning_of(verb, name)
         row = _counterpart(verb, name, value, own)
-        if row is not None and own and name in (own.spelling, own.also):
+        if row is not None and own and name in own.spellings:
             yield name, f"{name} {quoted(value)}: {row.advice_for(value)}"
         elif row is not None:
             yield name, f"option {name} not recognized; {row.advice_for(value)}"
@@ -57,8 +57,10 @@ def _counterpart(
     topics = Topic.PARALLEL, Topic.SLURM
     if own is not None and own.spelling in ("-m", "-d") and verb != "map":
         return None
+    if own is not None and own.spelling == "-a":  # Any name may be a file's.
+        return None
     row = find_counterpart(name, value, *(topics if verb == "map" else topics[::-1]))
-    is_ours = own is not None and name in (own.spelling, own.also)
+    is_ours = own is not None and name in own.spellings
     return None if row is None or (is_ours and row.values == ".*") else row
 
 

@@ -57,9 +57,7 @@ def meaning_of(verb: str, spelling: str) -> TaskOption | None:
 @lru_cache(maxsize=None)
 def _grammar(verb: str) -> _Grammar:
     meanings = {
-        spelling: option
-        for option in options_of(verb)
-        for spelling in filter(None, (option.spelling, option.also))
+        spelling: option for option in options_of(verb) for spelling in option.spellings
     }
     meanings = {**_inherited_abbreviations(meanings), **meanings}
     short = ""

@@ -14,6 +14,7 @@ from typing import cast
 from cluster.scheduling.halting import mark_for_call
 from commands.adding import enqueue, fields, named_machines, option_parser
 from commands.adding.foreign_options import advice_on_options
+from commands.adding.xargs_spellings import with_at_most, with_max_args
 from commands.following import lookup
 from commands.port.call import Call
 from commands.port.errors import UsageError, invalid_argument, parse_argument
@@ -27,18 +28,27 @@ class Options:
 
     def __init__(self, call: Call, verb: str) -> None:
         self.verb = verb
-        advice = advice_on_options(verb, call.args)
+        args = with_max_args(call.args, call.err) if verb == "map" else call.args
+        advice = advice_on_options(verb, args)
         for message in advice[:-1]:
             call.err(message)
         if advice:
             raise UsageError(advice[-1])
         try:
-            self._given, self.words = option_parser.split(verb, call.args)
+            self._given, self.words = option_parser.split(verb, args)
         except GetoptError as error:
             explained_by = "map" if verb == "map" else "run"
             raise UsageError(
                 f"{error.msg}. See: leoronic_{explained_by} --help"
             ) from None
+        spellings = {option.spelling for option, _ in self._given}
+        has_count = "--max-args" in spellings and args != call.args
+        # No release has accepted such a line, so it may be read as xargs would.
+        self.is_like_xargs = has_count or bool(spellings & {"-I", "-r", "-j"})
+        if verb == "map":
+            workers = call.core.scheduler.workers.values()
+            cores = sum(worker.cores for worker in workers)
+            self._given = with_at_most(self._given, cores, call.err)
         self._last = {option.spelling: word for option, word in self._given}
         if not "".join(self.words[:1]).strip() or self.words[0] in (
             "--",

@@ -110,6 +110,7 @@ class Scanner:
         self.end = len(text)  # is moved in while a part of the text is read
         self.places: dict[str, PlaceholderUse] = {}  # by marker
         self.is_complete = True
+        self.open_quote: int | None = None  # the offset of one that is never closed
         self.variables_read: dict[str, None] = {}  # an ordered set
         self.counters: set[str] = set()  # variables that arithmetic assigns to
         self._spots = spots
@@ -190,14 +191,22 @@ class Scanner:
 
     def read_quoted(self, quoting: Quoting, closer: str = "") -> str:
         """Read quoted text up to `closer`, or to the end if there is none."""
+        start = self.position
         pieces: list[str] = []
         while self.position < self.end:
             if closer and self.take(closer):
                 return "".join(pieces)
             pieces.append(self._read_quoted_piece(quoting))
         if closer:
-            self.is_complete = False
+            self._leave_open(start - 1)
         return "".join(pieces)
+
+    def _leave_open(self, offset: int) -> None:
+        """Note an unclosed quote. Bash parses a part of the text only if it uses it."""
+        self.is_complete = False
+        is_certain = self.end == len(self.text) and not self._evaluated
+        if is_certain and self.open_quote is None:
+            self.open_quote = offset
 
     def read_expression(self, opener: str, closer: str, quoting: Quoting) -> None:
         """Read arithmetic or a subscript, up to the `closer` that balances it."""
@@ -315,7 +324,7 @@ class Scanner:
             self.read_commands("")
         self._in_backquotes = outer
         if not self.take("`"):
-            self.is_complete = False
+            self._leave_open(start - 1)
 
     def _read_parameter(self) -> str:
         """Read ${...} after its opening brace."""

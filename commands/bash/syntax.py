@@ -31,6 +31,7 @@ _TEST_OPERATOR = re.compile(r"[\n&|()<>]+")
 # After these reserved words the next word is still the start of a command.
 _TRANSPARENT = frozenset("! { } if then elif else fi do done coproc".split())
 _BRANCHING = frozenset("! if while until case select function".split())
+RESERVED = _TRANSPARENT | _BRANCHING | {"for", "esac", "in", "time", "[["}
 
 
 class Redirection(NamedTuple):
@@ -87,6 +88,7 @@ class CommandLine(NamedTuple):
     counters: set[str]  # variables that arithmetic assigns to
     functions: list[str]  # that it defines
     has_branches: bool  # beyond && and for, it decides which commands run
+    open_quote: int | None = None  # the offset of a quote that is never closed
 
 
 class _Document(NamedTuple):
@@ -128,6 +130,7 @@ def _parse(text: str, spots: Mapping[int, PlaceholderMatch]) -> CommandLine:
         parser.counters,
         parser.functions,
         parser.has_branches or bool(parser.functions),
+        parser.open_quote,
     )
 
 

@@ -11,6 +11,8 @@ same with its id in parentheses, and the short forms of short_names.py.
 from __future__ import annotations
 
 import re
+import shlex
+from contextlib import suppress
 from typing import TYPE_CHECKING, Iterable, Sequence
 
 from commands.following.task_list import TaskList
@@ -232,3 +234,12 @@ def title(record: Record) -> str:
     """Return what messages call a task: its job and value if any, then its id."""
     name = short_title(record.label.name, record.value)
     return f"{name} ({record.shown})" if name else record.shown
+
+
+def values_of(record: Record) -> list[str]:
+    """Return the values of a map's task, as far as its record has them."""
+    workspace = record.needs.workspace
+    if workspace is not None and "grouped" in workspace.recipe:
+        with suppress(ValueError):  # It was cut off within quotes.
+            return shlex.split(record.value)
+    return [record.value]

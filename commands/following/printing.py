@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Callable, Sequence, Tuple
 
 from cluster.scheduling.verdicts import QUICK_S
 from cluster.working.rival_runs import unwanted
-from commands.following import gaps, lost_outputs
+from commands.following import gaps, lost_outputs, tagging
 from commands.following.gaps import OutputUnavailable
 from commands.following.lookup import title
 from commands.following.lost_outputs import ANSWER_S, current_writer
@@ -78,6 +78,8 @@ class _StreamPosition:
 
     def __init__(self, printed: int = 0, digest: str = "") -> None:
         self.offset = 0  # in the current run's output
+        self.is_mid_line = False  # before the bytes that `take` has last returned
+        self._last_byte = b"\n"  # of those before `offset`
         self._printed = printed  # bytes, by all runs
         self._printed_hash = sha256()  # of those bytes
         self._digest = digest  # an earlier call's `mark`; replaces that hash at first
@@ -95,6 +97,7 @@ class _StreamPosition:
     def restart(self) -> None:
         """Continue with another run of the task."""
         self.offset = 0
+        self._last_byte = b"\n"
         self._repeated_hash = sha256()
 
     def take(self, data: bytes) -> bytes | None:
@@ -111,6 +114,8 @@ class _StreamPosition:
             self._digest = ""
             self._printed_hash = self._repeated_hash.copy()
         new = data[len(repeated) :]
+        self.is_mid_line = (repeated[-1:] or self._last_byte) != b"\n"
+        self._last_byte = data[-1:] or self._last_byte
         self._printed_hash.update(new)
         self._printed += len(new)
         self.offset += len(new)
@@ -141,6 +146,7 @@ class OutputPrinter:
         self._streams = streams
         self.may_remake = streams == BOTH  # Only `run` and `map` print both.
         self._on_stderr = on_stderr
+        self._tag = tagging.tag_of(record) if call.tags_lines else b""
         # The first attempt whose output is still to be printed.
         self._attempt = 1 if from_first_attempt else _attempt_of(record.telling_run())
         # Between two runs, `_run_key` is '' and `_latest_key` keeps the earlier one.
@@ -285,14 +291,14 @@ class OutputPrinter:
             if piece is None:
                 continue
             data, size = piece
-            new = progress.take(data)
+            new = progress.take(tagging.portion(data, self._tag))
             is_all_read = progress.offset == size
             if new is None or (is_whole and is_all_read and progress.is_behind):
                 self._begin_again(record, which, kind)
                 has_printed = True
                 self.is_caught_up = False
                 continue
-            self._call.raw(new, kind)
+            self._call.raw(tagging.tagged(new, self._tag, progress.is_mid_line), kind)
             if new and which == "err" and self._on_stderr is not None:
                 self._on_stderr(new)
             has_printed |= bool(data)

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import shlex
-from contextlib import suppress
 from typing import Sequence
 
 from records.compat import NamedTuple
 from records.needs import Needs
-from records.record import Record
 
 FILES_MAX = 100  # of the named files, how many a record lists
 
@@ -68,12 +65,3 @@ def input_names(needs: Needs) -> Sequence[str]:
     if recipe is None:
         return [file.name for file in needs.files]
     return [*recipe.files, needs.piece.name] if needs.piece else recipe.files
-
-
-def values_of(record: Record) -> list[str]:
-    """Return the values of a map's task, as far as its record has them."""
-    workspace = record.needs.workspace
-    if workspace is not None and "grouped" in workspace.recipe:
-        with suppress(ValueError):  # It was cut off within quotes.
-            return shlex.split(record.value)
-    return [record.value]

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 import os
+import re
+import shlex
 import stat
 from typing import Iterable, Sequence
 
@@ -16,7 +19,10 @@ from node.errors import InputError
 from node.workspace.copy_names import kept_name, renames
 from records.needs import FILES_MAX, File, Needs
 from records.record import NewTask
+from records.submitter import split_requirement
 
+NOT_FOUND = [*map(os.strerror, (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG))]
+EXAMPLE_CHARS_MAX = 60
 _STAND_IN = File("", "0" * 64, 10**12, 0o777)  # as long as any file's description
 
 
@@ -68,10 +74,21 @@ async def store(call: Call, paths: Iterable[str]) -> dict[str, File]:
     reply = await remote_work.run_on(call, call.ghost, store_files, distinct)
     if "bad" in reply:
         bad, reason = reply["bad"]
-        raise BadFile(next(p for p, full in full_paths.items() if full == bad), reason)
+        path = next(p for p, full in full_paths.items() if full == bad)
+        raise BadFile(path, reason + _about_separators(path, reason))
     files = {row[0]: File(*row) for row in reply["files"]}
     await remote_work.fetch(call, call.ghost, files.values())
     return {path: files[full]._replace(name=path) for path, full in full_paths.items()}
+
+
+def _about_separators(path: str, reason: str) -> str:
+    """Return advice if a name that is not found may be a list of several."""
+    names = [name for name in re.split(r"[\s,:]+", path) if name]
+    if reason not in NOT_FOUND or len(names) < 2:
+        return ""
+    listed = shlex.quote(";".join(names))
+    example = f", as in {listed}" if len(listed) <= EXAMPLE_CHARS_MAX else ""
+    return f". Several files are separated by ';'{example}"
 
 
 def with_stand_ins(needs: Needs) -> Needs:
@@ -94,6 +111,15 @@ def with_files(needs: Needs, stored: Sequence[File]) -> Needs:
         raise UsageError("two FILES have the same name. Leave out --keep-names")
     places = (ConditionKind.MAY_PLACE.of(f"{d} {name}") for name, d in digests.items())
     return needs._replace(files=files, conditions=(*needs.conditions, *places))
+
+
+def without_files(programs: tuple[str, ...], needs: Needs) -> tuple[str, ...]:
+    """Leave out the programs that are FILES, whose names the node will replace."""
+    if needs.keep_names or not needs.files:
+        return programs
+    names = {os.path.basename(file.name) for file in needs.files}
+    paths = ((text, split_requirement(text)[1]) for text in programs)
+    return tuple(text for text, path in paths if os.path.basename(path) not in names)
 
 
 def place_of(path: str) -> str:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Mapping, cast
 from cluster.replication.membership import GONE_SILENT_S, in_order
 from cluster.working.pausing import BY_USER
 from commands.port.call import Call
-from commands.port.columns import TextTable, cut
+from commands.port.columns import TextTable, cut, width_of
 from commands.port.errors import NoComrade, Refused
 from commands.port.short_names import ShortNames, is_shown_as
 from commands.port.wording import quoted
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
 HEADINGS = "ADDRESS NAME ROLE STATE CORES MEMORY DISK RUNNING TAGS".split()
 ELASTIC = {"NAME": 10, "ROLE": 15, "TAGS": 8}
+NO_TAGS = "-"
 WAIT_S = 60.0  # a node or a disk that is silent for this long is hanging
 ORDER_S = 5.0  # for a node to confirm that it stops or drains
 GHOST_ANSWER_S = 0.1  # an answer to a ghost has left by then
@@ -87,7 +88,8 @@ async def nodes(call: Call) -> None:
 
     ROLE     a comrade holds the whole queue; a ghost only runs tasks
     STATE    ready, paused, draining, suspect (briefly silent) or lost
-    CORES    free cores / all cores
+    CORES    free cores / all cores; a comrade with ghosts (tag clairvoyant)
+             keeps one of several for them
     MEMORY   free memory
     DISK     free space in the working directory
     --json   all fields, including each node's version and speed, as a JSON list
@@ -128,7 +130,7 @@ def table(
     names = ShortNames(each[at] for each in cells)
     for each in cells if width else ():
         each[at] = names.fit(each[at], layout.room_under("NAME"))
-    entries = [[layout.line(each)] for each in cells]
+    entries = [_lines(layout, each, width) for each in cells]
     for row, entry in zip(rows, entries):
         if width and row["state"] == "paused":
             note = f"  paused: {row['paused']}"
@@ -145,6 +147,20 @@ def table(
     return layout.heading, entries
 
 
+def _lines(layout: TextTable, cells: list[str], width: int) -> list[str]:
+    """Format a node's row. Tags that would be cut off follow below it."""
+    *others, tags = cells
+    line = layout.line(cells)
+    if line.endswith(tags) or tags == NO_TAGS:
+        return [line]
+    below = ["  tags:"]
+    for tag in tags.split():
+        if width_of(f"{below[-1]} {tag}") > width:
+            below.append("   ")
+        below[-1] += " " + tag
+    return [layout.line([*others, ""]), *below]
+
+
 def _cells(row: NodeRow, is_brief: bool) -> list[str]:
     name = row["name"]
     clairvoyant = row["clairvoyant"] or ""
@@ -156,7 +172,7 @@ def _cells(row: NodeRow, is_brief: bool) -> list[str]:
     free = [format_size(row["memory_free"]), format_size(row["disk_free"])]
     cells = [row["address"], name, role, row["state"], cores, *free]
     return list(
-        map(printable, [*cells, str(row["running"]), " ".join(row["tags"]) or "-"])
+        map(printable, [*cells, str(row["running"]), " ".join(row["tags"]) or NO_TAGS])
     )
 
 

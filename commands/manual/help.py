@@ -49,8 +49,8 @@ LAUNCHER_WORDS = ("ghost", "install", "uninstall", "demo")  # options, not verbs
 OTHER_TOOLS = ("parallel", "xargs", "slurm")
 LIKENESS_MIN = 0.75  # of a mistyped verb; two swapped letters of four reach it
 COMMON = (
-    "run map add jobs top web get_output why retry del_task nodes doctor stop".split()
-)
+    "run map add add_task jobs top web get_output why retry del_task nodes doctor stop"
+).split()
 INTRODUCTION = """\
 Each command is `leoronic VERB`, and `leoronic` alone starts this machine's node.
 Without the package, `source leoronic_utilities` gives bash that command; in zsh, fish,
@@ -146,7 +146,7 @@ def _sections(verbs: Verbs) -> Iterator[tuple[str, dict[str, usage.Help]]]:
 
 
 def _first_screen(verbs: Verbs) -> Iterator[str]:
-    yield from ("usage: leoronic_VERB [ARGUMENT...]", "")
+    yield "usage: leoronic_VERB [ARGUMENT...]"
     examples = [in_help(example, SPELLING) for example in FIRST_STEPS]
     width = max(map(len, examples))
     has_room = width + max(map(len, FIRST_STEPS.values())) + 4 <= COLUMNS

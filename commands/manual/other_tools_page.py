@@ -14,8 +14,13 @@ OPENING = """\
 `leoronic_add` of sbatch. Put a command with pipes or redirections in single quotes.
 
 These work as in GNU parallel: `:::`, `:::+`, `::::`, `{}`, `{.}`, `{/}`, `{//}`,
-`{/.}`, `{#}`, `{1}`, `-0`, `--block`, `--dry-run` and `--env`. `-k`, `--keep-order`,
-`--bar`, `--eta`, `--progress` and `--will-cite` are accepted and change nothing.
+`{/.}`, `{#}`, `{1}`, `-0`, `--block`, `--tag`, `--dry-run` and `--env`. `-k`,
+`--keep-order`, `--bar`, `--eta`, `--progress` and `--will-cite` are accepted and change
+nothing. `-n N`, `-I {}`, `-r` and `-a FILE` work as in xargs, but each line is one
+value, whatever blanks and quotes it has. If a command has a `--` of its own, quote it.
+
+`-j N`, `-P N` and `--jobs N` are `--at-most N`: they count for the whole cluster, and
+prevent second copies. 0 sets no limit. For `50%` or `-1`, the error gives the number.
 
 These differ: `--results` chooses which files come back. `--retries` counts the attempts
 after the first, and each one's output is printed; `leoronic_logs` has only the last.

@@ -7,7 +7,7 @@ from collections import Counter
 
 from cluster.scheduling.halting import is_halted
 from commands.following import causes, lookup, reasons
-from commands.inputs.recipe import values_of
+from commands.following.lookup import values_of
 from commands.overview.job_explanation import notes_on
 from commands.overview.job_times import JobTimes
 from commands.port.call import Call

@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 import re
 import socket
-from typing import TYPE_CHECKING, Awaitable, Callable, Iterable, Optional, cast
+from typing import TYPE_CHECKING, Awaitable, Callable, Iterable, Optional, TypeVar, cast
 from weakref import WeakKeyDictionary
 
 from commands.port import usage
@@ -34,6 +34,7 @@ if TYPE_CHECKING:
 
 ANY_NUMBER = 1 << 62  # of arguments, for `Call.parse`
 TURN_S = 0.02  # how long a verb may keep the event loop
+QUICK_CHARS = 1000  # a command of this length is parsed within a turn of the loop
 MESSAGE_PREFIX = "leoronic: "
 MESSAGE_CHARS_MAX = 1000
 LINE_BYTES_MAX = 200  # bash reads a line byte by byte
@@ -41,6 +42,8 @@ _LINE = re.compile(rb"[\t -~]*\n")
 SHELLS_MAX = 100  # for which unwaited tasks are remembered
 TOLD_MAX = 1000  # facts that are not repeated; beyond that, the oldest may be
 UNWAITED_MAX = 100000  # tasks of one shell; beyond that, purged ones are dropped
+
+T = TypeVar("T")
 
 
 class CallContext:
@@ -98,6 +101,7 @@ class Call:
         self.width = self.caller.columns if self.caller.is_terminal(1) else 0
         self.bookmark = Bookmark()
         self.reword: Callable[[str], str] = str  # for its messages; '' drops one
+        self.tags_lines = False  # --tag, for the outputs of tasks that it prints
         self._respeller = self.caller.respeller
         self._outbox = channel.outbox
         self._detach = channel.detach
@@ -246,6 +250,10 @@ class Call:
         is_long = self.role.loop.clock() - self.core.now > TURN_S
         if is_long or self._outbox.is_full():
             await self.wait_for_room()
+
+    async def parse_aside(self, command: str, parse: Callable[[], T]) -> T:
+        """Run what parses a command: in a thread, if it could hold up the loop."""
+        return parse() if len(command) <= QUICK_CHARS else await self.in_thread(parse)
 
     async def wait_for_change(self, until: float = NEVER) -> None:
         """Wait for a change of the queue or of the nodes, or for a deadline."""

@@ -42,6 +42,7 @@ TYPED_BYTES_MAX = 4096  # a terminal's own limit for a line
 DEFAULT_COLUMNS, DEFAULT_LINES = 80, 24
 MERGED = "m"  # among the terminals: stdout and stderr are one pipe or file
 TOOL = "t"  # likewise: a program such as make or xargs has started the command
+NESTED = "n"  # likewise: a task has
 AT_PROMPT = "leoronic__at_prompt"  # is asked for as a variable, which old clients lack
 _OCTAL = re.compile("[0-7]{1,4}")
 
@@ -80,6 +81,7 @@ class Caller:
         self.respeller = Respeller(printable(spelling))
         self.has_one_output = MERGED in self._terminals  # as after 2>&1
         self.is_tool = TOOL in self._terminals
+        self.is_task = NESTED in self._terminals
         self.shell = shell  # tells one shell from another; "" if unknown
         self.columns = _screen_size(columns, DEFAULT_COLUMNS)
         self.lines = _screen_size(lines, DEFAULT_LINES)

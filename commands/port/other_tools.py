@@ -55,23 +55,18 @@ def _rows(topic: Topic, *rows: tuple[str, ...]) -> list[Counterpart]:
 ON_EACH = "--onall --nonall --all"
 _NO_SIZE = r"(?:-*[A-Za-z]|\.*/).*"
 _ONE_FILE = "`--pipepart FILE 'COMMAND'`"
-_TAGGED = r"""write `'set -o pipefail; COMMAND {} | awk -v t="{}\t" "{print t \$0}"'`"""
+_TAGGED = r"""`'set -o pipefail; COMMAND {} | awk -v t="{}\t" "{print t \$0}"'`"""
 # fmt: off
 COUNTERPARTS = (
     *_rows(
         Topic.PARALLEL,
-        ("-j -P --jobs --max-procs", "N",
-         "write `--at-most N`, or nothing to use all cores"),
-        ("-n", "N", "write `--max-args N`", r"\d+"),
         ("-L -l --max-lines --max-replace-args", "N",
          "write `--max-args N`; with `--pipepart`, `--record-lines N`"),
         ("-N -n --max-args", "0", "to ignore the value, write `'COMMAND # {}'`", "0"),
         ("-X --xargs", "", "say how many values a task gets: `--max-args 100`"),
         ("-m", "", "for several values, write `--max-args 100`; MEMORY is `-m 2G`",
          _NO_SIZE),
-        ("-I", "TEXT", "not needed: write `{}` for the value"),
         ("-i{} --replace", "", "not needed: write `{}` for the value"),
-        ("-a --arg-file", "FILE", "write `'COMMAND' :::: FILE`; more files may follow"),
         ("--delimiter", "C", "pipe the values through `tr C '\\n'`"),
         ("-d", "C", "pipe the values through `tr C '\\n'`; STORAGE is `-d 2G`",
          r"\W|\\.+"),
@@ -105,20 +100,19 @@ COUNTERPARTS = (
          "not needed, even for `--resume`. For a log: `leoronic_get_queue --csv`"),
         ("--resume-failed --retry-failed", "",
          "write `--resume`, or type: `leoronic_retry JOB`"),
-        ("--tag", "", _TAGGED),
-        ("--tagstring", "TEXT", _TAGGED),
+        ("--tagstring", "TEXT", "write `--tag`, or " + _TAGGED),
         ("--files", "", "redirect in the command: `'COMMAND {} >{#}.out'`"),
         ("-u --ungroup --lb --line-buffer --linebuffer --group", "",
          "leave it out: outputs keep their order, and the first is live"),
         ("-t -v -p --verbose --interactive --dryrun", "",
          "to see the commands, write `--dry-run`"),
         ("-q --quote", "", "not needed: several words are quoted, one is a line"),
-        ("-r --no-run-if-empty", "", "not needed: blank lines are skipped"),
         ("--shuf", "", "pipe the values through `shuf`"),
-        ("--delay", "T", "to space the tasks, write `--at-most 1 'sleep T; COMMAND'`"),
+        ("--delay", "T", "to space the tasks, write `-j 1 'sleep T; COMMAND {}'`"),
         ("--memfree --memsuspend", "SIZE", "write `-m SIZE`"),
         ("--load", "LOAD", "not needed: each core gets one task"),
-        ("--nice", "N", "write `'nice -n N COMMAND'`, or set LEORONIC_NICE for a node"),
+        ("--nice", "N",
+         "write `'nice -n N COMMAND {}'`, or set LEORONIC_NICE for a node"),
         ("-S --sshlogin --slf --sshloginfile", "HOSTS",
          "leave it out to use all machines, or write `--on NODE` for one. To spare a "
          "machine until you undrain it, first type: `leoronic_drain NODE`"),

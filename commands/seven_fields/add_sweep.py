@@ -51,7 +51,7 @@ async def add_sweep(call: Call) -> None:
     needs = fields.parse_needs(tuple(task[:6]), options)
     command = task[6]
     fields.check_command(command)
-    template = await values.parse_aside(call, command, lambda: _template(command))
+    template = await call.parse_aside(command, lambda: _template(command))
     sends = any(option.spelling == "--send" for option, _ in options)
     sweep = _Sweep(template, needs, "".join(task[7:]), sends)
     found = words[end + 1 :] if has_values else (await values.from_stdin(call))[0]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from typing import Iterator
 
 import conditions
@@ -19,7 +20,10 @@ LIST_BYTES_MAX = 128 << 20  # a million tasks of ordinary length
 @lists_options("add_task")
 async def add_task(call: Call) -> None:
     """leoronic_add_task [OPTION...] MEMORY CORES STORAGE CONCURRENCY CONDITIONS
-    FILES COMMANDS [ID]: add a task, print its id and store it in LEORONIC_ID.
+    FILES COMMANDS [ID]: add a task with seven fields; print its id.
+
+    The id is also stored in LEORONIC_ID. Any node may run the task, but those that
+    have its programs are preferred. Files that it writes stay on that node.
 
     MEMORY       memory that must be available: bytes, or 64K, 512M, 2G
     CORES        cores that must be free: 1, 2, ...
@@ -35,7 +39,11 @@ async def add_task(call: Call) -> None:
     leoronic_add_task 1024 1 1024 true "" "" "echo hello world"
     leoronic_add_task 1G 2 1G true "queue:is_first; worker:tag x" a.csv "wc a.csv"
     """
-    await DraftBatch(call).add([Draft(1, fields.parse_task(call.args))])
+    task = fields.parse_task(call.args)
+    await DraftBatch(call).add([Draft(1, task)])
+    if task.name and len(task.command.split()) == 1 and call.caller.is_terminal(2):
+        both = shlex.quote(f"{task.command} {task.name}")
+        call.err(f"{task.name} is taken as the ID. If it is an argument, write {both}")
 
 
 async def task_format(call: Call) -> None:
@@ -46,6 +54,7 @@ async def task_format(call: Call) -> None:
     for usage, meaning in conditions.HELP.items():
         call.line("  " + usage)
         call.line("      " + meaning)
+    call.line("The prefix is optional for: " + ", ".join(conditions.SHORT_VERBS))
 
 
 async def add_tasks_from_file(call: Call) -> None:

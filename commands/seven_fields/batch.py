@@ -6,7 +6,8 @@ last line of a list costs no copying.
 
 from __future__ import annotations
 
-from typing import Iterable, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Iterable, Mapping, Sequence
 
 from commands.adding import enqueue, fields
 from commands.following import reasons
@@ -15,10 +16,19 @@ from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import UsageError
 from records.compat import NamedTuple
-from records.needs import File, Needs
+from records.needs import NEEDS_BYTES_MAX, File, Needs, encode_needs
 from records.record import UNFINISHED, NewTask
 
+if TYPE_CHECKING:
+    from commands.seven_fields.command_reading import Reading
+
+LOOKED_UP_MAX = 200  # programs of all unfinished tasks; every node keeps reporting them
 WARNINGS_MAX = 10  # for one call; a list tends to repeat its mistake in every line
+MANY = (
+    f"the queue calls over {LOOKED_UP_MAX} different programs, so tasks with further "
+    "ones may start on a machine that lacks them. To prevent that, add the condition "
+    "worker:has_command"
+)
 
 
 class Draft(NamedTuple):
@@ -43,6 +53,9 @@ class DraftBatch:
         self._keys: dict[str, str] = {}  # of the ids that these tasks have
         self._warnings: set[str] = set()
         self._checked: Needs | None = None  # the latest that needed no completing
+        self._programs: set[str] = set()  # that these tasks prefer to find
+        # The latest needs that got programs: before that, and after.
+        self._preferring: tuple[Needs, Needs] | None = None
 
     def warn(self, message: str) -> None:
         """Print a warning, unless it has been printed or there were too many."""
@@ -52,13 +65,16 @@ class DraftBatch:
         is_shown = len(self._warnings) <= WARNINGS_MAX
         self._call.err(message if is_shown else "further warnings are not shown")
 
-    def located(self, number: int, error: Exception) -> UsageError:
+    def located(self, number: int, error: Exception | str) -> UsageError:
         """Return an error that says which line or value it is about."""
         place = f"{self._unit} {number}: " if self._unit else ""
         return UsageError(f"{place}{error}")
 
     async def add(self, source: Iterable[Draft]) -> None:
         """Add the tasks, all or none, and print their ids."""
+        # A node that never adds a task does without the parser for bash.
+        from commands.seven_fields.command_reading import read_command
+
         drafts = []
         for draft in source:
             drafts.append(draft)
@@ -75,11 +91,45 @@ class DraftBatch:
         while drafts:  # Each draft is freed as its task is made.
             draft = drafts.pop()
             try:
-                tasks.append(self._complete(draft, stored))
+                task = self._complete(draft, stored)
             except UsageError as error:
                 raise self.located(draft.number, error) from None
+            read = partial(read_command, task.command)
+            reading = await self._call.parse_aside(task.command, read)
+            if reading.warning:
+                self.warn(str(self.located(draft.number, reading.warning)))
+            tasks.append(self._with_programs(task, reading))
             await self._call.checkpoint()
-        await enqueue.add_and_print_ids(self._call, tasks)
+        added = await enqueue.add_and_print_ids(self._call, tasks)
+        caller = self._call.caller
+        if added and caller.is_terminal(1) and caller.is_terminal(2):
+            whose = "the last one's" if added[1:] else "its"
+            command = f"leoronic_get_output --follow {added[-1].shown}"
+            self._call.err(f"to see {whose} output, type: {command}")
+
+    def _with_programs(self, task: NewTask, reading: Reading) -> NewTask:
+        """Make a task prefer the nodes that have its programs."""
+        programs = seven_field_files.without_files(reading.programs, task.needs)
+        if not programs or not self._may_look_up(programs):
+            return task
+        before, needs = self._preferring or (None, task.needs)
+        if before is not task.needs or needs.programs != programs:
+            is_nested = self._call.caller.is_task
+            needs = task.needs._replace(programs=programs, is_nested=is_nested)
+            if len(encode_needs(needs)) > NEEDS_BYTES_MAX:
+                return task
+            self._preferring = task.needs, needs
+        return task._replace(needs=needs)
+
+    def _may_look_up(self, programs: Sequence[str]) -> bool:
+        known = self._call.core.scheduler.requirements
+        new = [p for p in programs if p not in self._programs and p not in known]
+        if new and len(known) + len(self._programs) + len(new) > LOOKED_UP_MAX:
+            if len(self._call.core.scheduler.workers) > 1 and self._call.is_news(MANY):
+                self.warn(MANY)
+            return False
+        self._programs.update(new)
+        return True
 
     def _check(self, task: NewTask) -> None:
         fields.check_command(task.command)

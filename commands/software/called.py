@@ -109,6 +109,13 @@ class CalledPrograms:
         self._is_redefined |= is_login or words[0] in _REDEFINING
 
 
+def ignores_arguments(word: str) -> bool:
+    """Return whether a command's plain arguments cannot change the certain calls."""
+    program = known_programs.program_of(word)
+    starters = known_programs.WRAPPERS, known_programs.SHELLS, _PROBING, _REDEFINING
+    return not any(program in each for each in starters) and word != "command"
+
+
 def _is_probe(words: Sequence[str]) -> bool:
     return words[0] == "command" and "".join(words[1:2]) in ("-v", "-V", "-pv")
 

@@ -52,6 +52,7 @@ async def map_(call: Call) -> int:
     For those of GNU parallel, xargs and Slurm: leoronic_help parallel
     """
     options = Options(call, "map")
+    call.tags_lines = "--tag" in options
     notification = Notification(call, options)
     read = pipepart.read_pieces if "--pipepart" in options else values.read_values
     sweep = await read(call, options)
@@ -225,13 +226,15 @@ async def _run_job(
             in_place = whole.copies.in_place_bytes or "--pipepart" in options
             was_in_place = reused and earlier[0].needs.reads_in_place
             _say_on_interrupt(call, name, bool(in_place or was_in_place))
-        if built.rest is None and (new or not count):
+        if built.rest is None and (new or not (count or "-r" in options)):
             added = lookup.listing(
                 call, await add_to_queue(call, new, not waits, is_followed=waits)
             )
     if not waits:
         if count:
             call.line(name)
+        if count and call.tags_lines:
+            call.err(f"for the tagged output, see: leoronic_get_output --tag {name}")
         return 1 if _spoiled(continuation) else 0
     # Earlier successes are silent when resuming. Attaching prints the whole output.
     records = _in_order(call, count, continuation, added, _resumes(options))
@@ -247,8 +250,11 @@ async def _run_job(
     return code
 
 
-async def resume_map(call: Call, records: TaskList, name: str, count: int) -> int:
+async def resume_map(
+    call: Call, records: TaskList, name: str, count: int, is_tagged: bool = False
+) -> int:
     """Continue waiting for a map after this node has restarted for an update."""
+    call.tags_lines = is_tagged
     _say_on_interrupt(call, name, records[0].needs.data.is_large)
     label = records[0].label
     keys = list(call.core.queue.labels.get(label, ()))
@@ -289,7 +295,8 @@ async def _finish_map(
     if is_resumed:
         await summary.catch_up(records)
     observers = wait.Observers(missing_files.read, summary)
-    call.bookmark.ends_as("map", lambda: {"name": name, "count": count})
+    facts = {"name": name, "count": count, "is_tagged": call.tags_lines}
+    call.bookmark.ends_as("map", lambda: facts)
     problems = await wait.attend(call, records, BOTH, observers=observers)
     call.forget(keys)
     uncollected.set_collected(call, labels, True)

@@ -19,6 +19,8 @@ from records.record import NewTask
 
 _EXCLUDED = {
     "--csv": "Give only one",
+    "-a": "Write: --pipepart FILE 'COMMAND'",
+    "-I": "Standard input is the piece",
     "--separator": "Pieces are cut between lines",
     "-0": "Pieces are cut between lines",
     "-i": "Standard input is the piece",

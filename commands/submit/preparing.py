@@ -15,7 +15,7 @@ from commands.port.errors import UsageError
 from commands.port.wording import quoted
 from commands.software.survey import Shell
 from commands.submit import machine_check, stdin
-from commands.submit.values import Row, Values, parse_aside
+from commands.submit.values import Row, Values
 from commands.submit.variables import describe_shell
 from records.compat import NamedTuple
 from records.needs import Needs, Workspace
@@ -165,7 +165,7 @@ async def template_of(call: Call, values: Values, roots: Sequence[str]) -> Templ
     """Parse a command, in which paths into `roots` are to lead to the workspace."""
     parse = partial(Template, values.command, values.fields, roots)
     try:
-        return await parse_aside(call, values.command, parse)
+        return await call.parse_aside(values.command, parse)
     except PlaceholderError as error:
         raise UsageError(str(error)) from None
 

@@ -12,10 +12,10 @@ from collections import defaultdict
 from typing import Iterable, Sequence
 
 from commands.bash.placeholders import PlaceholderError, Template
+from commands.following.lookup import values_of
 from commands.following.task_list import TaskList
 from commands.inputs.choosing import existing_paths
 from commands.inputs.history import ABSENT, History
-from commands.inputs.recipe import values_of
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.submit.values import Values

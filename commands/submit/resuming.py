@@ -13,9 +13,10 @@ from typing import Collection, Iterator, Mapping, Sequence
 
 from commands.adding import enqueue
 from commands.following import lookup, lost_outputs, reasons, uncollected
+from commands.following.lookup import values_of
 from commands.following.task_list import TaskList
 from commands.inputs.portions import is_long
-from commands.inputs.recipe import recipe_of, values_of
+from commands.inputs.recipe import recipe_of
 from commands.port.call import Call
 from commands.submit.building import BuiltTasks, build_prepared
 from commands.submit.comparing import InputComparison, in_groups, match_lines

@@ -9,12 +9,13 @@ from cluster.scheduling.halting import is_halted, mark_for_call
 from commands.adding import enqueue
 from commands.following import causes, lookup
 from commands.following.awaited_disks import job_word, waiting_message
+from commands.following.lookup import values_of
 from commands.following.task_list import TaskList
 from commands.inputs import chosen_files, report
 from commands.inputs.copy_plan import Copying
 from commands.inputs.history import History
 from commands.inputs.input_request import InputRequest
-from commands.inputs.recipe import Recipe, recipe_of, values_of
+from commands.inputs.recipe import Recipe, recipe_of
 from commands.port import remote_work
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import Refused, UsageError

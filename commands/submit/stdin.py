@@ -12,7 +12,6 @@ from commands.port.call import Call
 from commands.port.caller import Reply
 from commands.port.errors import Refused, UsageError
 from commands.port.wording import amount
-from commands.submit.values import parse_aside
 from node.contents.content_store import ContentStore, PartialContent
 from records.compat import NamedTuple
 from records.needs import File
@@ -39,7 +38,7 @@ async def is_wanted(call: Call, options: Options, command: str) -> bool:
         return True
     # Without its source, a compiler would succeed. Even an idle pipe may bring one.
     reads_input = partial(compilers.reads_input, command)
-    if call.caller.can_ask and await parse_aside(call, command, reads_input):
+    if call.caller.can_ask and await call.parse_aside(command, reads_input):
         return True
     if call.caller.stdin_kind == "shared" and not compilers.ignores_input(command):
         call.err(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from functools import reduce
+from functools import partial, reduce
 from hashlib import sha256
 from itertools import product, takewhile
 from operator import mul
@@ -22,6 +22,7 @@ from commands.bash.placeholders import (
 )
 from commands.port import other_tools
 from commands.port.call import Call
+from commands.port.caller import CallerUnable
 from commands.port.errors import UsageError, invalid_argument
 from commands.port.wording import counted, quoted
 from commands.submit.braces import KEYED, check_keys, unusual_names
@@ -30,7 +31,6 @@ from records.compat import NamedTuple
 from records.needs import File
 
 VALUES_BYTES_MAX = 128 << 20
-QUICK_CHARS = 1000  # a command of this length is parsed within a turn of the loop
 LIST_MARKS = (":::", ":::+", "::::", "::::+")
 TABLE_OPTIONS = ("--separator", "--header", "--no-header")
 PIECE_OPTIONS = ("--block", "--record-lines", "--record-start", "--header-lines")
@@ -38,6 +38,10 @@ POSITIONS_MAX = 99  # {1}, {2} and so on, with --max-args
 VALUE_CHARS_MAX = 4096  # of a value as the record keeps it; no path is longer
 _POSITION = re.compile(r"(?<![$\\])\{([1-9][0-9]?)[./]{0,2}\}")
 _IN_WORKSPACE = re.compile(r"(?:^|/)\.leoronic-[0-9a-f]{12}(?:/|$)")
+_OWN_DASHES = (
+    "If that is the command's own, put the whole command in quotes, with {} where the "
+    "value goes"
+)
 
 Row = Sequence[str]
 T = TypeVar("T")
@@ -72,11 +76,6 @@ def single(options: Options) -> Values:
     return Values(join_words(options.words, None), None, [()])
 
 
-async def parse_aside(call: Call, command: str, parse: Callable[[], T]) -> T:
-    """Run what parses a command: in a thread, if it could hold up the event loop."""
-    return parse() if len(command) <= QUICK_CHARS else await call.in_thread(parse)
-
-
 async def read_values(call: Call, options: Options) -> Values:
     """Return the command and the values of a map."""
     values = await _read_rows(call, options)
@@ -85,9 +84,68 @@ async def read_values(call: Call, options: Options) -> Values:
     words = takewhile(lambda word: word not in ("--", *LIST_MARKS), options.words)
     call.err(other_tools.about_quoted_syntax(list(words)))
     size = options.number("--max-args")
-    if size <= 1:
+    if "-I" in options and size > 1:
+        raise UsageError(
+            f"-I gives a task one value, and not {size}. Leave out -I or -n"
+        )
+    if "-I" in options:
+        values = _without_appending(values)
+    if size > 1:
+        values = await call.parse_aside(values.command, partial(_grouped, values, size))
+    if "--tag" in options:
+        await call.in_thread(_check_tags, values)
+    return values
+
+
+def _without_appending(values: Values) -> Values:
+    """With -I, as in xargs, a command without a placeholder does not get the value."""
+    if values.fields is None or re.search(values.fields.pattern(), values.command):
         return values
-    return await parse_aside(call, values.command, lambda: _grouped(values, size))
+    separator = "\n" if "\n" in values.command else " "
+    return values._replace(command=values.command + separator + "# {}")
+
+
+def _check_tags(values: Values) -> None:
+    if any(len(values.shown(i)) >= VALUE_CHARS_MAX for i in range(len(values.rows))):
+        raise UsageError(
+            f"--tag takes fewer than {VALUE_CHARS_MAX:,} characters for a task's "
+            "values. Give each task fewer or shorter ones"
+        )
+
+
+def _with_our_placeholder(words: Row, mark: str) -> Row:
+    """Write {} for the text of -I in the words of a command."""
+    if not mark:
+        raise invalid_argument("-I", mark, "Write -I {}")
+    if mark == "{}":
+        return words
+    taken = SIMPLE.search(" ".join(words).replace(mark, " "))
+    if taken:
+        raise UsageError(
+            f"{taken[0]} is a placeholder even with -I {quoted(mark)}. "
+            "Put the command that needs it as text into a script"
+        )
+    return [word.replace(mark, "{}") for word in words]
+
+
+def _end_of_command(options: Options, is_piped: bool) -> int:
+    """Return how many words are the command's. It may have a -- of its own."""
+    words = options.words
+    end = next((i for i, word in enumerate(words) if word in LIST_MARKS), len(words))
+    if end < len(words) or "--csv" in options or "--" not in words:
+        return end
+    at = words.index("--")
+    mark = options.get("-I", "{}" if "-a" in options else "")
+    has_mark_before = any(mark in word for word in words[:at])
+    is_own = mark and any(mark in word for word in words[at:])  # as in rm -- {}
+    if has_mark_before and (at == 1 or mark != "{}"):  # A value may contain it.
+        is_own = False
+    has_list = "-a" in options or (is_piped and options.is_like_xargs)
+    if is_own or (has_list and at + 1 == end):
+        return next((i for i in range(at + 1, end) if words[i] == "--"), end)
+    if "-r" in options and at + 1 == end:  # It would do nothing, without a word.
+        raise UsageError(f"no values follow --. {_OWN_DASHES}")
+    return at
 
 
 def _group_fields(options: Options, words: Row, has_lists: bool) -> Fields:
@@ -128,29 +186,34 @@ def _check_needed_options(options: Options) -> None:
 
 
 async def _read_rows(call: Call, options: Options) -> Values:
-    words = options.words
-    _check_words_after_a_line(words)
     _check_needed_options(options)
-    end = next((i for i, word in enumerate(words) if word in LIST_MARKS), len(words))
-    if end < len(words) or "--csv" in options:
-        _check_one_source(options, words[:end], has_lists=end < len(words))
+    has_other_use = "-i" in options or "-n" in options
+    is_piped = call.caller.stdin_kind == "own" and not has_other_use
+    end = _end_of_command(options, is_piped)
+    words, rest = options.words[:end], options.words[end:]
+    if "-I" in options:
+        words = list(_with_our_placeholder(words, options.get("-I")))
+    _check_words_after_a_line([*words, *rest])
+    files = options.all("-a")
+    if files and ("--csv" in options or rest[:1] == ["--"]):
+        other = "--csv" if "--csv" in options else "--"
+        raise UsageError(f"values come from -a and from {other}. Use only one")
+    if files[1:] or (files and rest and rest[0] in LIST_MARKS):
+        rest = ["::::", *files, *rest]
+    has_lists = bool(rest) and rest[0] in LIST_MARKS
+    if has_lists or "--csv" in options:
+        _check_one_source(options, words, has_lists)
         if "--csv" in options:
-            return await _from_table(call, options)
-        return await _from_lists(call, options, words[:end], words[end:])
-    sources = []
-    if "--" in words:
-        end = words.index("--")
-        words, values = words[:end], words[end + 1 :]
-        is_whole_line = len(words) == 1 and SIMPLE.search(words[0])
-        if "--" in values and not is_whole_line:  # The first may be the command's own.
-            raise UsageError(
-                "there is a second --. Put the whole command in quotes, with {} where "
-                "the value goes"
-            )
-    else:
-        _check_stdin_is_meant(options)
-        values, digest = await from_stdin(call, "-0" in options)
-        sources.append(digest)
+            return await _from_table(call, options, words)
+        return await _from_lists(call, options, words, rest)
+    if rest and is_piped:
+        problem = (
+            f"standard input is not read, since the values follow --. {_OWN_DASHES}"
+        )
+        if options.is_like_xargs:
+            raise UsageError(problem)
+        call.err(problem)
+    values, sources = await _one_list(call, options, words, rest)
     check_count(len(values), "these values")
     values = await _without_copies(call, values)
     fields = _group_fields(options, words, has_lists=False)
@@ -160,6 +223,31 @@ async def _read_rows(call: Call, options: Options) -> Values:
     elif re.search(r"(?<!\S)\{[1-9][./]*\}", " ".join(words)):
         call.err("{1} is a placeholder only with ::: or --csv. Here, write {}")
     return Values(command, fields, [(value,) for value in values], sources)
+
+
+async def _one_list(
+    call: Call, options: Options, words: Row, rest: Row
+) -> tuple[list[str], list[str]]:
+    """Return the values after --, of -a or on standard input, and their `sources`."""
+    if rest:
+        is_whole_line = len(words) == 1 and SIMPLE.search(words[0])
+        if "--" in rest[1:] and not is_whole_line:  # The first may be the command's.
+            raise UsageError(
+                "there is a second --. Put the whole command in quotes, with {} where "
+                "the value goes"
+            )
+        return list(rest[1:]), []
+    if "-a" in options:
+        values, digest = await _from_file(call, options.get("-a"), "-0" in options)
+    else:
+        _check_stdin_is_meant(options)
+        values, digest = await from_stdin(call, "-0" in options)
+    is_one_line = len(values) == 1 and "-0" not in options
+    if "--max-args" in options and is_one_line and " " in values[0]:
+        call.err(
+            "a line is one value. To split it at blanks, pipe it through: xargs -n1"
+        )
+    return values, [digest]
 
 
 async def _without_copies(call: Call, values: list[str]) -> list[str]:
@@ -265,7 +353,13 @@ async def _from_lists(call: Call, options: Options, words: Row, rest: Row) -> Va
 
 
 async def _from_file(call: Call, path: str, uses_nul: bool) -> tuple[list[str], str]:
-    data = await _read_file(call, path)
+    try:
+        data = await _read_file(call, path)
+    except CallerUnable as error:
+        array = other_tools.find_counterpart("-a", path, other_tools.Topic.SLURM)
+        if array is None:
+            raise
+        raise CallerUnable(f"{error}. For an array, {array.advice_for()}") from None
     return await _decode(
         call, quoted(path), data, lambda warn: text.read_values(data, uses_nul, warn)
     )
@@ -289,10 +383,9 @@ def _combinations(factors: list[list[Row]]) -> list[Row]:
     return [[value for row in rows for value in row] for rows in product(*factors)]
 
 
-async def _from_table(call: Call, options: Options) -> Values:
+async def _from_table(call: Call, options: Options, words: Row) -> Values:
     from commands.submit import csv_table  # Few nodes ever need it.
 
-    words = options.words
     path = options.get("--csv")
     keys = {key for word in words for key in KEYED.findall(word)}
     wanted = csv_table.TableSpec(keys, _separator(options), _has_header(options))

@@ -16,7 +16,6 @@ from commands.port.wording import quoted
 from commands.software import code_variables, exported
 from commands.software.exported import ScreenedVariables
 from commands.software.survey import Shell
-from commands.submit.values import parse_aside
 
 ASKED_MAX = 10  # each is a round trip to the caller's shell
 WARNINGS_MAX = 10
@@ -85,9 +84,7 @@ async def describe_shell(
         if sends_variables and name not in given:
             why = f"because it contains ${carriers[name]}"
             call.err(f"${name} is not sent, {why}. To send it, add: --env {name}")
-    referred = await parse_aside(
-        call, command, partial(referred_by, command, variables)
-    )
+    referred = await call.parse_aside(command, partial(referred_by, command, variables))
     return Shell(variables, [*prefix, *referred], sends_variables)
 
 
@@ -135,7 +132,7 @@ async def warn_of_unsent(
     if not caller.can_ask:
         return
     may_read = read_by_files or _MAY_READ.search(command)
-    use = await parse_aside(call, command, partial(_Use, command if may_read else ""))
+    use = await call.parse_aside(command, partial(_Use, command if may_read else ""))
 
     def is_lacking(name: str) -> bool:
         return not (name in sent or name in use.assigned or _PROVIDED.fullmatch(name))

@@ -14,12 +14,13 @@ from commands.port.errors import Refused, WrongOutput
 from commands.port.wording import counted
 from commands.tasks import output_files
 from commands.tasks.wait import attend
-from records.record import NO_CONTENT
+from records.record import NO_CONTENT, State
 from records.units import format_size
 
 
 async def get_output(call: Call) -> int:
-    """leoronic_get_output [--stderr] [--follow] [--complete] ID|NAME: print output.
+    """leoronic_get_output [--stderr] [--follow] [--complete] [--tag] ID|NAME: print
+    what a task or a job has printed.
 
     The output is exact, byte for byte, and is available while the task runs. For a
     job, the outputs follow each other in the order of its tasks. If an output
@@ -30,8 +31,10 @@ async def get_output(call: Call) -> int:
     --follow     keep printing until the task has finished
     --complete   wait for the job, and add what is missing to the FILE of its
                  `map ... >FILE`. If you have changed that, write FILE.1 instead
+    --tag        put a map's value and a tab before each line
     """
-    options, words = call.parse(1, 1, "stderr", "follow", "complete")
+    options, words = call.parse(1, 1, "stderr", "follow", "complete", "tag")
+    call.tags_lines = "tag" in options
     if "complete" in options:
         from commands.tasks.output_completion import complete
 
@@ -116,6 +119,9 @@ async def _print_to_the_end(call: Call, records: TaskList, streams: Streams) -> 
     except WrongOutput as error:
         call.err(str(error))
         return error.code
+    record = printing.newest(call.core, records[0]) if len(records) == 1 else None
+    if record and record.state is State.FAILED and call.caller.is_terminal(2):
+        call.err(reasons.ending(record))
     return 0
 
 

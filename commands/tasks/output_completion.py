@@ -7,7 +7,7 @@ from binascii import b2a_base64
 from contextlib import suppress
 from shlex import quote
 
-from commands.following import causes, lookup, printing, reasons
+from commands.following import causes, lookup, printing, reasons, tagging
 from commands.following.gaps import DROPPED, OutputUnavailable
 from commands.following.task_list import TaskList
 from commands.following.unread_outputs import unread_tasks
@@ -24,7 +24,7 @@ from commands.tasks import output_files
 from commands.tasks.output_files import NotedFile
 from commands.tasks.wait import attend
 from node.futures import spawn
-from records.record import NO_CONTENT
+from records.record import NO_CONTENT, OutputFile
 
 
 async def complete(call: Call, word: str) -> int:
@@ -81,7 +81,7 @@ async def _complete(call: Call, noted: NotedFile) -> str:
     name = ".leoronic-output-" + os.urandom(6).hex()
     draft = os.path.join(os.path.dirname(file.path), name)
     try:
-        await _send(call, node, file.path, draft, tasks)
+        await _send(call, node, file, draft, tasks)
         return str(
             await run_on(call, node, apply_draft, (file.path, draft, file.start))
         )
@@ -89,27 +89,33 @@ async def _complete(call: Call, noted: NotedFile) -> str:
         spawn(_drop(call, node, draft))  # also after Ctrl-C
 
 
-async def _send(call: Call, node: str, path: str, draft: str, tasks: TaskList) -> None:
-    """Write the outputs of finished tasks into the draft for a path."""
+async def _send(
+    call: Call, node: str, file: OutputFile, draft: str, tasks: TaskList
+) -> None:
+    """Write the outputs of finished tasks into the draft for a file."""
     block = bytearray()
     sent = 0
 
     async def flush() -> None:
         nonlocal sent
-        request = path, draft, sent, b2a_base64(block).decode()
+        request = file.path, draft, sent, b2a_base64(block).decode()
         await run_on(call, node, extend_draft, request)
         sent += len(block)
         block.clear()
 
     for record in tasks:
         run = record.telling_run() or ""
+        tag = tagging.tag_of(record) if file.is_tagged else b""
         offset = 0
+        is_mid_line = False
         while offset < reasons.detail(record).get("out", NO_CONTENT).size:
             piece, _ = await printing.read_piece(call, record, run, "out", offset)
             if not piece:
                 raise OutputUnavailable(record, "out", DROPPED)
+            piece = tagging.portion(piece, tag)
             offset += len(piece)
-            block += piece
+            block += tagging.tagged(piece, tag, is_mid_line)
+            is_mid_line = not piece.endswith(b"\n")
             if len(block) >= BLOCK_BYTES:
                 await flush()
         await call.checkpoint()

@@ -55,7 +55,8 @@ class NotedFile(NamedTuple):
     @property
     def remedy(self) -> str:
         """The command that completes it, or else prints what its filter is to read."""
-        option = "" if self.file.is_filtered else " --complete"
+        option = " --tag" if self.file.is_tagged else ""
+        option = option if self.file.is_filtered else " --complete"
         return f"leoronic_get_output {quote(self.job.name)}{option}"
 
     def notice(self, call: Call) -> str:
@@ -98,7 +99,8 @@ async def callers_file(call: Call) -> OutputFile | None:
     pid = await call.caller.variable("BASHPID") or ""
     with suppress(Refused):
         found = await remote_work.run_on(call, call.ghost, locate_output, pid)
-        return OutputFile(0, *found) if found else None
+        if found:
+            return OutputFile(0, *found)._replace(is_tagged=call.tags_lines)
     return None
 
 
@@ -178,5 +180,5 @@ async def on_printed(call: Call, job: str) -> None:
     files = noted(call, [job])
     file = await callers_file(call) if files else None
     for each in files:
-        if file and each.file.is_same(file):
+        if file and each.file.is_same(file) and each.file.is_tagged == file.is_tagged:
             each.settle(call, State.FAILED in each.tasks(call).states())

@@ -10,9 +10,9 @@ from typing import Iterable, Sequence
 from cluster.disk_waits import PATIENCE_S
 from commands.following import lookup
 from commands.following.awaited_disks import LOOK_S, waiting_message
+from commands.following.lookup import values_of
 from commands.following.task_list import TaskList
 from commands.inputs.job_disks import examine_disks, is_former_source
-from commands.inputs.recipe import values_of
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import Refused

@@ -267,5 +267,5 @@ def _omissions(
                 note = f"--results {pattern} matches nothing that the task wrote"
                 if "*" not in pattern:  # In GNU parallel, it names a folder of outputs.
                     note += ". To save a map's outputs, drop it and write: "
-                    note += "'mkdir -p out; COMMAND >out/{#}'"
+                    note += "'mkdir -p out; COMMAND {} >out/{#}'"
                 yield note

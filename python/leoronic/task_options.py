@@ -69,7 +69,7 @@ class TaskOption(NamedTuple):
     field: str = ""
     value: Size | Duration | Integer | OneOf | None = None  # None: any text
     keyword: str = ""  # in Cluster(...), if it is not the spelling without dashes
-    also: str = ""  # a second spelling
+    also: str = ""  # further spellings, separated by blanks
     called: str = ""  # in error messages, if not by its spelling
     seven_field_help: str = ""  # if leoronic_add_task explains it in other words
 
@@ -77,6 +77,11 @@ class TaskOption(NamedTuple):
     def spelling(self) -> str:
         """What the user types, with its dashes."""
         return self.term.split()[0].partition("[")[0]
+
+    @property
+    def spellings(self) -> list[str]:
+        """All that the user may type for it."""
+        return [self.spelling, *self.also.split()]
 
     @property
     def metavar(self) -> str:
@@ -225,8 +230,17 @@ TASK_OPTIONS = (
         SHELL, OTHER, V1_2,
     ),
     TaskOption(
-        "--max-args N", "or -N N: give each task N values; {} is that many words",
+        "--max-args N", "or -n N: give each task N values; {} is that many words",
         ("map",), OTHER, V1_5, value=Integer(1, 1_000_000), also="-N",
+    ),
+    TaskOption(
+        "-j N", "or -P N: the same as --at-most N; 0 sets no limit",
+        ("map",), START, V1_6, value=Integer(0, 1_000_000),
+        also="-P --jobs --max-procs",
+    ),
+    TaskOption(
+        "--tag", "put the value and a tab before each line of output",
+        ("map",), OTHER, V1_6,
     ),
     TaskOption(
         "--halt", "after a failure, cancel the tasks that have not started",
@@ -270,6 +284,10 @@ TASK_OPTIONS = (
         ("map",), OTHER, V1_3,
     ),
     TaskOption(
+        "-a FILE", "the values are the lines of FILE",
+        ("map",), OTHER, V1_6, also="--arg-file",
+    ),
+    TaskOption(
         "-0", "values end with NUL, as from find -print0",
         ("map",), OTHER, V1_2, also="--null",
     ),
@@ -289,7 +307,9 @@ TASK_OPTIONS = (
         "--send", "each value names a file, which is sent along; {} is its copy",
         ("add_sweep",), OTHER, V1_0,
     ),
-    # GNU parallel's, for what a map does anyway or does not need.
+    # Those of GNU parallel and xargs, mostly for what a map does anyway.
+    TaskOption("-I TEXT", "", ("map",), OTHER, V1_6),
+    TaskOption("-r", "", ("map",), OTHER, V1_6, also="--no-run-if-empty"),
     TaskOption("--keep-order", "", ("map",), OTHER, V1_5, also="-k"),
     TaskOption("--bar", "", ("map",), OTHER, V1_5),
     TaskOption("--eta", "", ("map",), OTHER, V1_5),

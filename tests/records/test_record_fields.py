@@ -17,7 +17,7 @@ FIELDS = {
     "Record": "k o by who at id label re home c n del gu up free stop got fail fails "
     "disks lost won waits map to val runs",
     "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge "
-    "race most units start data halt to disks",
+    "race most units start data halt to disks prog nested",
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
     "pool plain missed trace pkg above home paths unlisted mount usage tools sudo cpu "
     "server lean unkept",
@@ -35,7 +35,7 @@ FIELDS = {
     "File": "name digest size mode",
     "Content": "size digest",
     "Run": "worker inc phase detail",
-    "OutputFile": "serial node path start is_filtered first last tasks seen",
+    "OutputFile": "serial node path start is_filtered first last tasks seen is_tagged",
     "Phase": "GRANTED STARTED LOST RETURNED ENDED UNDONE",
 }
 

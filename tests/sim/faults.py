@@ -343,6 +343,12 @@ class Faulty(World):
             self.after(
                 rng.uniform(1, FAULTS_S), self.add_at, rng.choice(new), *job, *more
             )
+        for is_nested in (
+            False,
+            True,
+        ):  # seven-field tasks that prefer those with convert
+            needs = {"programs": ("program convert",), "is_nested": is_nested}
+            self.after(rng.uniform(1, FAULTS_S), self.add_any, 3, "0.5 0", needs)
 
     def add_at(self, name, count, command, wishes, needs):
         process = self.hosts[name].process

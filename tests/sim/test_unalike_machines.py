@@ -5,7 +5,8 @@ import pytest
 from cluster.scheduling import unrunnable
 from cluster.scheduling.verdicts import DOUBTS_MAX
 from commands.following import reasons
-from records.record import Phase, State
+from records.needs import Needs
+from records.record import NewTask, Phase, State
 from records.submitter import Submitter
 from tests.sim.views import NEW, OLD
 from tests.sim.world import World
@@ -56,6 +57,35 @@ def test_a_program_in_the_command_is_looked_up_so_no_run_is_wasted():
     started = machines_of(world, records)
     assert states(records) == {State.DONE}
     assert len(started) == 12 and set(started) == {"a", "c"}
+
+
+@pytest.mark.parametrize("at", "abc")
+def test_seven_field_tasks_go_to_the_machines_with_their_programs(at):
+    world = unalike(lacking="abx")
+    world.add(at, 12, "1 0", programs=CONVERT["required"])
+    world.run(0.2)
+    assert machines_of(world, finish(world)) == "c" * 12
+
+
+def test_seven_field_tasks_start_by_age_whatever_they_call():
+    world = unalike(lacking="")
+    calling = NewTask("5 0", Needs(programs=CONVERT["required"]))
+    world.add_list("a", [calling] * 20 + [NewTask("5 0", Needs())] * 20)
+    world.run(3)
+    started = [r for r in world.node("a").queue.records.values() if r.runs]
+    assert started and all(record.needs.programs for record in started)
+
+
+def test_a_nested_task_stops_preferring_after_30_s():
+    world = unalike(lacking="abx")
+    world.add("a", 8, "100 0", programs=CONVERT["required"])
+    world.run(2)
+    world.add("b", label="child", programs=CONVERT["required"], is_nested=True)
+    world.run(29)
+    (child,) = world.node("a").queue.job("child")
+    assert not child.runs
+    world.run(2)
+    assert machines_of(world, [child]) in ("a", "b", "x")
 
 
 @pytest.mark.slow

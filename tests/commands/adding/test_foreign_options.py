@@ -22,15 +22,22 @@ from tests.support.fakes.offline_comrade import OfflineComrade
 from tests.support.helpers import CHECKOUT
 
 REFUSED = {
-    "map -j4": "--at-most 4",
-    "map -0P 4": "--at-most 4",
-    "map -j 50%": "--at-most N",
-    "map -I{}": "not needed",
+    "map -j 50%": "write --jobs 2",
+    "map -P-1": "write --jobs 3",
+    "map -j 200%": "leave it out",
+    "map -j x": "whole number",
+    "run -j4": "leoronic_map",
+    "map -I ''": "-I {}",
+    "map -I% echo {} %": "{} is a placeholder",
+    "map -a f echo -- a": "only one",
+    "map -a f --csv g": "only one",
+    "map -a f --pipepart": "missing",
+    "map -a f --pipepart g": "--pipepart FILE",
+    "map -n2 -I{} echo {} -- a": "Leave out -I or -n",
+    "map -n 0": "# {}",
     "map -i{}": "not needed",
     "map -X": "--max-args",
     "map -m": "--max-args",
-    "map -n 2": "--max-args 2",
-    "map -rn10": "--max-args 10",
     "map -N0": "# {}",
     "map --pipe": "--pipepart FILE",
     "map --pipepart -a f --recstart '>'": "--record-start",
@@ -61,9 +68,15 @@ REFUSED = {
 @pytest.mark.parametrize("line", REFUSED)
 def test_the_error_names_the_counterpart(line):
     comrade = OfflineComrade()
+    comrade.settle()
     answer = comrade.ask(*shlex.split(line), "true")
     assert answer.code == 2 and not comrade.core.queue.records.live
     assert REFUSED[line] in "".join(answer.err)
+
+
+def test_r_does_not_take_a_commands_last_dashes_for_an_empty_list():
+    answer = OfflineComrade().ask(*"map -r rm --".split())
+    assert answer.code == 2 and "no values follow" in answer.err[0]
 
 
 def test_halt_is_refused_for_more_tasks_than_the_queue_remembers():
@@ -74,16 +87,16 @@ def test_halt_is_refused_for_more_tasks_than_the_queue_remembers():
 
 
 def test_all_foreign_options_are_named_at_once_and_none_of_the_commands():
-    words = "-j 4 -k --tag --name -X --joblog=log make -P4".split()
+    words = "-L 4 -k --shuf --name -X --joblog=log make -L4".split()
     named = [text.split()[1] for text in advice_on_options("map", words)]
-    assert named == ["-j", "--tag", "--joblog"]
-    assert len(advice_on_options("map", "--tag --nonall -S a,b date".split())) == 1
+    assert named == ["-L", "--shuf", "--joblog"]
+    assert len(advice_on_options("map", "--shuf --nonall -S a,b date".split())) == 1
 
 
 @pytest.mark.parametrize(
     "option, command, printed",
     [
-        (["--tag"], r"printf '1\n2\n%.0s'", "a &|\t1\na &|\t2\n"),
+        (["--tagstring", "{}"], r"printf '1\n2\n%.0s'", "a &|\t1\na &|\t2\n"),
         (["--colsep", " "], "printf %s.", "a.&|."),
     ],
 )
@@ -111,11 +124,49 @@ def test_no_released_option_or_abbreviation_is_taken_for_another_tools(verb):
         ("-N2 grep -E x{2} -- a b c", ["grep -E 'x{2}' a b", "grep -E 'x{2}' c"]),
         ("-N1 'cat >{}' -- a", ["cat >a"]),
         ("'date # {}' -- a", ["date # {}"]),
+        ("-n2 echo -- a b c", ["echo a b", "echo c"]),
+        ("-c 1 -krn 2 --name n1 echo -- a b c", ["echo a b", "echo c"]),
+        ("--env n1=n1 --max-procs=2 echo -- a b", ["echo a", "echo b"]),
+        ("-n 7z -- a", ["7z a"]),
+        ("-n0 echo -- a", ["echo a"]),
+        ("head -n1 -- a", ["head -n1 a"]),
+        ("-I{} mv {} {}.x -- a", ["mv a a.x"]),
+        ("-I @ 'mv @ @.x' -- a", ["mv a a.x"]),
+        ("-I{} rm -- {} -- a", ["rm -- a"]),
+        ("-I X cat X -- aX", ["cat aX"]),
+        ("-I{} 'cat {}' -- a{}", ["cat 'a{}'"]),
+        ("-I{} date -- a", ["date # {}"]),
     ],
 )
 def test_lines_of_gnu_parallel_that_work(line, commands):
     answer = OfflineComrade().ask("map", "--dry-run", "--no-send", *shlex.split(line))
     assert (answer.code, answer.lines) == (0, commands), answer.err
+
+
+@pytest.mark.parametrize(
+    "options, limit",
+    [
+        ("-j2", 2),
+        ("-0P 4", 4),
+        ("--jobs=3", 3),
+        ("-j0", 0),
+        ("--at-most 5 -j 0", 0),
+        ("-j 2 --at-most 5", 5),
+    ],
+)
+def test_j_limits_the_whole_job_and_says_so(options, limit):
+    comrade = OfflineComrade()
+    words = *options.split(), "--no-send", "--no-wait", "true", "--", "a"
+    answer = comrade.ask("map", *words)
+    assert [record.needs.at_most for record in comrade.records()] == [limit]
+    is_said = "whole cluster" in "".join(answer.err)
+    assert is_said == (limit in (2, 3, 4)) == ("second copies" in "".join(answer.err))
+
+
+def test_the_new_options_take_no_abbreviation():
+    meanings = {"--t": "--timeout", "--max-": "--max-args", "--no-r": "--no-results"}
+    for short, meant in meanings.items():
+        assert option_parser.meaning_of("map", short).spelling == meant
 
 
 def test_other_replacement_strings_are_reported():
@@ -202,6 +253,12 @@ def test_slips_in_a_real_shell(caller):
     code, _, err = caller.sh("leoronic map echo {} >{}.gz -- a")
     assert code == 0 and "outside the quotes" in err
     assert caller.sh("leoronic map echo {} >all.gz -- a") == (0, "", "")
+
+    advice = re.search(
+        "write: ('.*')", caller.sh("leoronic map --results out echo -- a")[2]
+    )
+    caller.check(f"leoronic map {advice[1].replace('COMMAND', 'echo')} -- a b")
+    assert caller.check("cat out/*") == "a\nb\n"
 
     here, there = caller.node.address, caller.worker.address
     code, _, err = caller.sh(f"leoronic run --on {here} --on {there} true")

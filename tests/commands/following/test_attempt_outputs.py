@@ -72,6 +72,7 @@ class Follower:
     def __init__(self):
         self.record, self.out, self.err = Record("1-" + "a" * 16), [], []
         self.call = SimpleNamespace(
+            tags_lines=False,
             caller=SimpleNamespace(is_terminal=lambda fd: False),
             core=SimpleNamespace(
                 now=0,

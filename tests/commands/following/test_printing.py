@@ -75,6 +75,20 @@ def test_another_output_after_a_wait_is_reported_as_wrong(final, is_updated):
     assert "the output is wrong" in answer.err[-1]
 
 
+@pytest.mark.parametrize("is_updated", [False, True])
+@pytest.mark.parametrize("part", [b"a", b"ab\n", b"ab\ncde", b"ab\ncdef\n"])
+def test_each_line_gets_one_tag_wherever_a_run_is_replaced(part, is_updated):
+    followed = Followed()
+    call = followed.clients[0].connection.call
+    call.bookmark.ends_as("map", lambda: {"name": "j", "count": 1, "is_tagged": True})
+    followed.comrade.records()[0].value = "v"
+    followed.attach_again()
+    followed.run(part, Phase.LOST)
+    if is_updated:
+        followed.attach_again()
+    assert followed.finish(b"ab\ncdef\n\ng").out == b"v\tab\nv\tcdef\nv\t\nv\tg"
+
+
 def test_an_update_does_not_forget_that_the_output_is_wrong():
     followed = Followed()
     followed.run(b"ab", Phase.RETURNED)

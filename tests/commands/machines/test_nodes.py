@@ -247,3 +247,14 @@ def test_a_lost_node_can_be_forgotten():
         until("lost", lambda: first.members()[second.address]["state"] == "lost")
         first.call("leoronic_leave", "--forget", second.address)
         assert list(first.members()) == [first.address]
+
+
+@pytest.mark.parametrize("count", [0, 3, 30])
+def test_a_terminal_shows_every_tag(comrade, count):
+    tags = ["gpu", *(f"feature_{n}" for n in range(count))]
+    comrade.ask("add_tag", *tags)
+    client = comrade.client("nodes", tty="1")
+    comrade.advance(1)
+    lines = [line for line in client.answer.lines if "programs" not in line]
+    assert max(map(width_of, lines)) <= 80 and (len(lines) > 2) == bool(count)
+    assert " ".join(lines).split()[-len(tags) :] == sorted(tags)

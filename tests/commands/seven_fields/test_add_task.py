@@ -4,6 +4,7 @@ import os
 import random
 import re
 import shlex
+import subprocess
 
 import pytest
 
@@ -55,7 +56,9 @@ def test_a_valid_task_is_read_field_by_field(comrade):
     assert answer == (0, b"me-1\n", [], [])
     (record,) = comrade.records()
     wanted = (65536, 2, 1 << 30, False, ("worker:tag a", "queue:is_first"), ())
-    assert record.needs._replace(files=()) == Needs(*wanted, False, 5400.0, 3, -5)
+    assert record.needs._replace(files=()) == Needs(
+        *wanted, False, 5400.0, 3, -5, programs=("program cat",)
+    )
     assert [found.name for found in record.needs.files] == ["x", "y;z"]
 
 
@@ -459,3 +462,84 @@ def test_a_task_whose_files_are_gone_is_not_retried(comrade):
     comrade.end(comrade.add("cat a", FILES=f"{comrade.directory}/a", ID="f"), 1)
     comrade.core.executor.files.clear()
     assert "a, which f needs, is no longer" in refused(comrade, "retry", "f", code=1)
+
+
+def test_the_original_conditions_need_no_prefix(comrade):
+    short = "is_first; all_with_cmd_done a b;tag\thas_gpu; has_file in/x"
+    full = (
+        "queue:is_first; queue:all_with_cmd_done a b; worker:tag has_gpu; "
+        "worker:has_file in/x"
+    )
+    assert conditions.parse(short) == conditions.parse(full + "; is_first")
+    assert comrade.add(CONDITIONS=short, ID="a") == comrade.add(CONDITIONS=full, ID="a")
+    assert "worker:tag TAG" in refused(comrade, "add_task", *task(CONDITIONS="tag"))
+    assert "one of" in refused(comrade, "add_task", *task(CONDITIONS="has_gpu"))
+
+
+def test_a_terminal_is_told_how_to_see_the_output(comrade):
+    for verb, words in [
+        ("add_task", task()),
+        ("add_sweep", [*task()[:7], "--", "a", "b"]),
+    ]:
+        answer = comrade.ask(verb, *words, tty="012")
+        assert answer.err[-1].endswith(f"_get_output --follow {answer.lines[-1]}")
+        assert not comrade.ask(verb, *words, tty="02").err  # as in id=$(...)
+
+
+@pytest.mark.parametrize(
+    "command, quote",
+    [
+        ("echo what's up", "'"),
+        ("echo \"a $(echo 'b')", '"'),
+        ("echo `date", "`"),
+        ("true\necho $'a\\'", "'"),
+        (r"echo what\'s up", ""),
+        ("echo \"what's up\" # it's fine", ""),
+        ("cat <<END\nwhat's up\nEND", ""),
+        ('echo "${a:-it\'s}" "it\'s"', '"'),
+        ("case a in a) echo 'it is';; esac", ""),
+    ],
+)
+def test_an_open_quote_is_accepted_with_a_warning(comrade, command, quote):
+    answer = comrade.ask("add_task", *task(COMMANDS=command))
+    assert answer.code == 0 and comrade.records()[0].command == command
+    assert [f"open quote ({quote})" in text for text in answer.err] == [True] * len(
+        quote
+    )
+    checked = subprocess.run(["bash", "-nc", command], capture_output=True)
+    assert bool(checked.returncode) == bool(quote)
+
+
+def test_an_open_quote_in_a_list_has_its_line(comrade):
+    lines = ['1 1 1 true "" "" "echo 1"', '1 1 1 true "" "" "echo 2\'s"']
+    (warning,) = comrade.ask("add_tasks_from_str", "\n".join(lines)).err
+    assert "line 2: COMMANDS has an open quote" in warning
+
+
+@pytest.mark.parametrize("files", ["s.py d.txt", "s.py,d.txt", "s.py, d.txt"])
+def test_files_that_are_separated_in_another_way_are_told_the_semicolon(comrade, files):
+    here = write(comrade, "s.py", "d.txt")
+    message = refused(comrade, "add_task", *task(FILES=files), **here)
+    assert message.endswith("separated by ';', as in 's.py;d.txt'")
+    assert ";" not in refused(comrade, "add_task", *task(FILES="none"), **here)
+    assert (
+        comrade.ask("add_task", *task(FILES=files), **write(comrade, files)).code == 0
+    )
+
+
+def test_a_terminal_is_told_that_an_unquoted_argument_has_become_the_id(comrade):
+    answer = comrade.ask("add_task", *task(COMMANDS="echo", ID="hello"), tty="012")
+    assert answer.code == 0 and answer.err[-1].endswith("write 'echo hello'")
+    assert not comrade.ask("add_task", *task(COMMANDS="echo", ID="quiet")).err
+    assert "one quoted word" in refused(comrade, "add_task", *task(ID="-s"))
+    joined = refused(comrade, "add_task", "1024 1 1024 false", "", "", "date")
+    assert "7 fields" in joined and "leoronic_add " not in joined
+
+
+def test_a_terminal_that_follows_a_task_is_told_of_its_failure(comrade):
+    text = comrade.add("exit 3")
+    comrade.begin(text)
+    comrade.end(text, 3)
+    answer = comrade.ask("get_output", "--follow", text, tty="012")
+    assert answer.code == 0 and "failed on old1 (exit 3)" in answer.err[-1]
+    assert not comrade.ask("get_output", "--follow", text).err
