@@ -2,6 +2,7 @@
 
 The `console` blocks of each page are typed into one bash, in an empty directory, beside
 a node called old1. Line breaks, ids, times and sizes are ignored in the comparison.
+The README's need three machines; see lab/test_readme.py.
 """
 
 import ast
@@ -23,12 +24,17 @@ from tests.support.manual_examples import GUIDE, JARGON, examples, fenced, norma
 PATHS = [CHECKOUT / "README.md", CHECKOUT / "tests/README.md"]
 PATHS += sorted(CHECKOUT.glob("docs/**/*.md"))
 PAGES = {str(p.relative_to(CHECKOUT)): p.read_text(encoding="utf-8") for p in PATHS}
-README_LINES_MAX = 150
+README_LINES_MAX = 120
 GUIDE_WORDS_MAX = 3000  # twenty minutes
 CONTRIBUTING = "docs/developers/contributing.md"
 INDEXES = "README.md", "docs/reference/README.md", "docs/developers/internals.md"
 DEVELOPERS_PAGES = [page for page in PAGES if page.startswith("docs/developers/")]
 FUNCTIONS_SHOWN = {
+    "README.md": [  # the original interface
+        "leoronic_" + verb
+        for verb in "add_task get_output get_output add_tag add_task wait".split()
+        + ["get_all_files"]
+    ],
     "docs/reference/install.md": ["leoronic_run"],  # where the functions are explained
     "docs/upgrading.md": ["leoronic_stop"],  # typed in version 1.0
     "docs/developers/changes.md": ["leoronic_count"] * 3,  # source code
@@ -127,13 +133,23 @@ def test_every_verb_that_is_mentioned_exists():
     assert real - mentioned <= set(re.findall(r"\| \[(\w+)\]", text))  # other names
 
 
-def test_the_readme_starts_with_two_commands_and_a_job_in_plain_words():
+def test_the_readme_starts_with_two_commands_and_then_the_original_interface():
     readme = PAGES["README.md"]
-    screen = "\n".join(readme.splitlines()[:24])
-    assert "\nbash leoronic map " in screen and "\nbash tests/run " in screen
-    opening = "".join(readme.split("\n## ")[:2])
-    assert "leoronic join" in opening and "--notify" in opening
-    assert not re.findall(r"(?i)\b(node|comrade|ghost|cookie|view)s?\b", opening)
+    opening = readme.split("\n## ")[0]
+    assert opening.count("\n") < 24 and "no head node" in opening
+    assert "\nbash leoronic map " in opening and "\nbash tests/run " in opening
+    topics = "ghost.py", "hello world", "tag has_gpu", "get_all_files", "leoronic join"
+    places = [readme.index(text) for text in (*topics, "## Speed", "| Slurm |")]
+    assert places == sorted(places)
+
+
+def test_the_readmes_speeds_are_those_of_the_page_on_performance():
+    table = PAGES["docs/performance.md"].split("\n## ")[1].split("\n\n")[2]
+    rows = [line.split("|") for line in table.splitlines()[2:]]
+    speeds = [f"{row[3].split()[0]} |{row[5]}|" for row in rows]
+    assert len(speeds) == 6
+    for short, long in zip(speeds[::2], speeds[1::2]):
+        assert f"| {long} {short}\n" in PAGES["README.md"]
 
 
 def test_links_lead_somewhere():
@@ -215,7 +231,9 @@ def test_nothing_cites_a_document_that_readers_do_not_have():
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("page", [page for page in PAGES if examples(PAGES[page])])
+@pytest.mark.parametrize(
+    "page", [page for page in [*PAGES][1:] if examples(PAGES[page])]
+)
 def test_the_examples_print_what_they_show(page, tmp_path):
     steps = examples(PAGES[page])
     lines = ["eval %s 2>&1; printf '\\n<>\\n'" % quote(command) for command, _ in steps]

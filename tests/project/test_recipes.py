@@ -12,7 +12,7 @@ from node.config import homes
 from tests.support import requires
 from tests.support.clusters.nodes import PATIENCE_S, Member
 from tests.support.helpers import CHECKOUT, until
-from tests.support.manual_examples import GUIDE, MORE_RECIPES, fenced
+from tests.support.manual_examples import GUIDE, MORE_RECIPES, examples, fenced
 
 pytestmark = pytest.mark.slow
 
@@ -21,7 +21,7 @@ RECIPES = TITLES[
     TITLES.index("Recipes") + 1 : TITLES.index("What happens to your files")
 ]
 RECIPES += MORE_RECIPES
-README = fenced("sh", (CHECKOUT / "README.md").read_text("utf-8"))
+README = (CHECKOUT / "README.md").read_text("utf-8")
 
 
 def recipe(title, kind="sh"):
@@ -69,8 +69,23 @@ def test_every_recipe_has_a_test():
 
 
 def test_the_readmes_first_command(bash):
-    printed = bash("cd ~/leoronic\n" + README[0].splitlines()[0])
+    printed = bash("cd ~/leoronic\n" + fenced("sh", README)[0].splitlines()[0])
     assert printed == bash("cd ~/leoronic; for f in docs/*.md; do wc -l $f; done")
+
+
+@pytest.mark.parametrize("shell", ["zsh", "fish"])
+def test_the_readmes_line_for_other_shells(bash, home, shell):
+    requires.programs(shell)
+    (line,) = re.findall("`(alias .*?)`", README)
+    (home / "my copy").symlink_to(CHECKOUT)
+    add = 'leoronic add_task 1024 1 1024 false "" "" "echo hello world" >/dev/null'
+    lines = [line, "cd", add, "leoronic get_output --follow last"]
+    (home / "typed").write_text("".join(each + "\n" for each in lines))
+    assert bash(f"cd ~/'my copy'; {shell} ~/typed") == "hello world\n"
+    said = bash(f"cd ~/leoronic; {shell} -c 'source leoronic_utilities' 2>&1 || true")
+    lines[0] = re.search("type: (alias .*)", said)[1].replace("FOLDER", str(CHECKOUT))
+    (home / "typed").write_text("".join(each + "\n" for each in lines))
+    assert bash(f"{shell} ~/typed") == "hello world\n"
 
 
 def test_the_readmes_photos(bash, home):
@@ -79,8 +94,8 @@ def test_the_readmes_photos(bash, home):
     desktop = home / "bin/notify-send"  # The real one needs a desktop.
     desktop.write_text('#!/bin/sh\necho "$1" >>~/shown\n')
     desktop.chmod(0o755)
-    (job,) = [block for block in README if "--notify" in block]
-    bash(job + "until [ -s ~/shown ]; do sleep 0.1; done")
+    job = "\n".join(command for command, _ in examples(README)[-2:])
+    bash(job + "\nuntil [ -s ~/shown ]; do sleep 0.1; done")
     assert (home / "shown").read_text() == "2 photos done, 0 failed\n"
     assert bash("identify -format '%wx%h ' ~/photos/small/*") == "4x2 4x2 "
 

@@ -1,23 +1,26 @@
-"""The README's job, typed into a shell: join two bare machines, map, close the laptop.
+"""The README, typed into the terminals of a laptop and two bare machines.
 
 The links have no speed limit, or a fast laptop would finish before it may be closed.
 """
 
 import os
 import re
+import shutil
 import signal
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 
 import pytest
 
 from commands.following.progress import MAY_LEAVE
 from tests.support import requires
 from tests.support.helpers import CHECKOUT, until
-from tests.support.machines.new_lan import PROMPT, WAIT_S, Shell, new_lan
-from tests.support.manual_examples import fenced
+from tests.support.machines.new_lan import new_lan
+from tests.support.machines.terminals import PROMPT, WAIT_S, Shell
+from tests.support.manual_examples import examples, fenced, normal
 
 pytestmark = [pytest.mark.ci, pytest.mark.timeout(1800)]  # with debootstrap
-HEADING = "## Shrink a folder of photos on three machines"
+README = (CHECKOUT / "README.md").read_text()
+CLUSTER, PHOTOS = README.split("\n## ")[1:3]
 COUNT = 200  # The job must outlast the copying of ImageMagick to the others.
 SCENES = 4
 # ImageMagick pauses between rows, so a small photo takes a second and little computing.
@@ -25,7 +28,7 @@ SLOWLY = {"MAGICK_THROTTLE_LIMIT": "40", "MAGICK_THREAD_LIMIT": "1"}
 EXPECTED = (
     r"^\[0\]\$ |^(> )? +'convert |^ann@old[23]: joined$"
     r"|leoronic: (made the cluster's cookie|old1 is ready|pid \d+|sends IMG)"
-    r"|^leoronic: connecting to ann@old[23]$"
+    r"|^  A machine without a copy of it|^leoronic: connecting to ann@old[23]$"
     r"|^leoronic: (after a machine reboots|to add other)|^  To have it return"
     r"|^leoronic: old[23]: 2 cores at \d+% of .*; can use your programs$"
     r"|^leoronic: \d+ done in \w+: old\d \d+, old\d \d+, old\d \d+$"
@@ -41,10 +44,10 @@ done
 """
 
 
-def readme_commands():
-    section = (CHECKOUT / "README.md").read_text().split(HEADING)[1].split("\n## ")[0]
-    assert f"`{MAY_LEAVE}`" in section
-    return re.split(r"(?<!\\)\n", "".join(fenced("sh", section)).strip())
+def comparable(lines):
+    """Remove what differs between runs."""
+    text = re.sub(r"old\d \d+", "oldN N", "\n".join(lines))
+    return normal(re.sub(r"done in \w+:", "done in T:", text))
 
 
 def add_photos(laptop):
@@ -70,11 +73,42 @@ def photos_of(laptop, size):
 
 @pytest.fixture
 def lan(tmp_path):
-    requires.programs("convert")
     with new_lan(tmp_path) as lan:
-        add_photos(lan.first)
-        lan.first.env.update(SLOWLY)
         yield lan
+
+
+def test_a_cluster_is_made_by_copying_the_folder(lan):
+    first, *others = lan.all
+    for machine in others:
+        copy = machine.user_home / "leoronic"
+        shutil.copytree(str(machine.program), str(copy))
+        machine.own(copy)
+    comrade, ghost = re.findall(r"(?m)^\| `(.*?)` \|", CLUSTER)
+    (ask_for_code,) = re.findall("`(.* cookie)`", CLUSTER)
+    with ExitStack() as stack:
+        *consoles, shell = (
+            stack.enter_context(closing(Shell(machine)))
+            for machine in [*lan.all, first]
+        )
+        for each in [*consoles, shell]:
+            each.expect(PROMPT)
+        consoles[0].type(comrade)
+        consoles[0].expect("is ready")
+        shell.type(ask_for_code)
+        code = shell.expect(r"(?s)((?:\w{5}-)+\w+).*" + PROMPT)[1]
+        for console, command in zip(consoles[1:], [comrade, ghost]):
+            console.type(command)
+            console.expect("code: $")
+            console.type(code)
+            console.expect("is ready")
+        for command, shown in examples(CLUSTER):
+            start = len(shell.lines())
+            shell.type(command)
+            assert shell.expect(PROMPT)[1] == "0", command
+            assert comparable(shell.lines()[start:-1]) == comparable([shown]), command
+        for console in consoles:
+            console.press("C")
+            assert console.expect(PROMPT)[1] == "0"
 
 
 def signal_all(machine, number):
@@ -88,9 +122,14 @@ def signal_all(machine, number):
 
 
 def test_photos_are_shrunk_on_three_machines_while_the_laptop_is_closed(lan):
+    requires.programs("convert")
     laptop, worker, _ = lan.all
+    add_photos(laptop)
+    laptop.env.update(SLOWLY)
     photos, notified = laptop.user_home / "photos", laptop.user_home / "notified"
-    *preparations, job = readme_commands()
+    (change_directory, _), (job, shown) = examples(PHOTOS)
+    preparations = *fenced("sh", PHOTOS)[0].splitlines(), change_directory
+    assert f"`{MAY_LEAVE}`" in PHOTOS
     with closing(Shell(laptop)) as shell:
         shell.expect(PROMPT)
         for command in preparations:
@@ -112,6 +151,8 @@ def test_photos_are_shrunk_on_three_machines_while_the_laptop_is_closed(lan):
         until("it is notified", notified.exists)
 
     assert [line for line in shell.lines() if not re.search(EXPECTED, line)] == []
+    said = re.findall(r"leoronic: (?:sends|\d+ done).*", "\n".join(shell.lines()))
+    assert comparable(said) == comparable([shown])
     assert {row["node"] for row in laptop.rows()} == {one.name for one in lan.all}
     small = photos_of(laptop, "small")
     assert [n for n, data in small if (photos / "small" / n).read_bytes() != data] == []
