@@ -4,7 +4,7 @@ import pytest
 
 from records.ways import Way
 from tests.support.clusters.every_way import VIEWS, in_ways
-from tests.support.faults.hanging_mounts import hanging_mount
+from tests.support.faults.hanging_mounts import as_root_on, hanging_mount
 
 
 @in_ways(Way.FULL)
@@ -55,5 +55,13 @@ def test_a_mount_that_the_add_has_left_alone_can_be_used(caller):
     caller.check("mkdir ../real; echo real >../real/x")
     with hanging_mount(caller.node, caller.folder / "nas"):
         caller.check("leoronic_add --name job sh s.sh", timeout=20)
-    caller.check(f"mv ../real nas; leoronic_undrain {worker}; leoronic_wait job")
-    assert caller.check("leoronic_get_output job") == "real\n"
+    caller.check("mkdir nas")
+    point = caller.folder / "nas"
+    as_root_on(caller.node, 'mount --bind "$1" "$2"', caller.top / "real", point)
+    try:  # It is another disk than the one that the add has noted; a retry accepts it.
+        caller.check(
+            f"leoronic_retry job; leoronic_undrain {worker}; leoronic_wait job"
+        )
+        assert caller.check("leoronic_get_output job") == "real\n"
+    finally:
+        as_root_on(caller.node, 'umount -l "$1"', point)
