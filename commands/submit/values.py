@@ -101,8 +101,10 @@ def _without_appending(values: Values) -> Values:
     """With -I, as in xargs, a command without a placeholder does not get the value."""
     if values.fields is None or re.search(values.fields.pattern(), values.command):
         return values
-    separator = "\n" if "\n" in values.command else " "
-    return values._replace(command=values.command + separator + "# {}")
+    command = values.command
+    if "\n" in command or command.endswith("\\"):  # A comment could not follow it.
+        return values._replace(command="# {}\n" + command)
+    return values._replace(command=command + " # {}")
 
 
 def _check_tags(values: Values) -> None:

@@ -74,6 +74,12 @@ def test_piped_values_are_never_ignored_in_silence(node, tool, tmp_path):
     assert node.sh(loop, cwd=tmp_path) == (0, b"1\n2\n", b"")
 
 
+@pytest.mark.parametrize("command", ["echo a \\", "cat <<E\nhi\nE", "cat <<E\nhi"])
+def test_with_i_a_command_without_a_placeholder_is_unchanged(node, command, tmp_path):
+    ours = node.ask("map", "-I{}", command, "--", "value", cwd=tmp_path)
+    assert ours[:2] == node.sh("bash -c " + shlex.quote(command))[:2]
+
+
 def test_tags_are_added_by_whoever_prints(node, tmp_path):
     line = "leoronic map --tag --no-wait --name tagged seq -- 1 2; leoronic wait tagged"
     advice = re.search(b"see: (.*)", node.sh(line, cwd=tmp_path)[2])[1].decode()
