@@ -9,6 +9,7 @@ from __future__ import annotations
 import ctypes
 import fcntl
 import os
+import signal
 from typing import Iterable
 
 from node.kernel.rename_filter import ALLOW, ANSWER, NOTIFY, SEND
@@ -29,8 +30,8 @@ HARMLESS = """
     poll ppoll ppoll_time64 select _newselect pselect6 pselect6_time64 epoll_create
     epoll_create1 epoll_ctl epoll_wait epoll_pwait epoll_pwait2
 
-    socketpair send recv recvfrom recvmsg shutdown getsockname getpeername getsockopt
-    setsockopt
+    socketpair accept accept4 send recv recvfrom recvmsg recvmmsg shutdown getsockname
+    getpeername getsockopt setsockopt
 
     brk mmap mmap2 munmap mremap mprotect madvise msync mincore mlock mlock2 mlockall
     munlock munlockall mbind get_mempolicy set_mempolicy membarrier pkey_alloc pkey_free
@@ -39,7 +40,8 @@ HARMLESS = """
     clone clone3 fork vfork execve execveat exit wait4 waitid waitpid setpgid setsid
     futex futex_time64 futex_waitv rseq set_robust_list get_robust_list set_tid_address
     set_thread_area get_thread_area set_tls arch_prctl prctl personality nice setrlimit
-    sched_yield restart_syscall setresuid setresuid32 setresgid setresgid32
+    sched_yield restart_syscall setresuid setresuid32 setresgid setresgid32 seccomp
+    landlock_create_ruleset landlock_add_rule landlock_restrict_self
 
     getpid getppid gettid getpgid getpgrp getsid getuid getuid32 geteuid geteuid32
     getgid getgid32 getegid getegid32 getresuid getresuid32 getresgid getresgid32
@@ -47,17 +49,18 @@ HARMLESS = """
     getcpu getrandom sysinfo uname times sched_getaffinity sched_getparam sched_getattr
     sched_getscheduler sched_get_priority_max sched_get_priority_min
 
-    sigaction rt_sigaction sigprocmask rt_sigprocmask sigreturn rt_sigreturn
-    rt_sigpending sigsuspend rt_sigsuspend rt_sigtimedwait rt_sigtimedwait_time64
-    sigaltstack signalfd signalfd4 pause
+    sigprocmask rt_sigprocmask sigreturn rt_sigreturn rt_sigpending sigsuspend
+    rt_sigsuspend rt_sigtimedwait rt_sigtimedwait_time64 sigaltstack signalfd signalfd4
+    pause
 
     time gettimeofday clock_gettime clock_gettime64 clock_getres clock_getres_time64
-    nanosleep clock_nanosleep clock_nanosleep_time64 alarm getitimer setitimer
-    timer_create timer_delete timer_settime timer_settime64 timer_gettime
-    timer_gettime64 timer_getoverrun timerfd_create timerfd_settime timerfd_settime64
-    timerfd_gettime timerfd_gettime64
+    nanosleep clock_nanosleep clock_nanosleep_time64 getitimer timer_delete
+    timer_settime timer_settime64 timer_gettime timer_gettime64 timer_getoverrun
+    timerfd_create timerfd_settime timerfd_settime64 timerfd_gettime timerfd_gettime64
 """.split()
 ALL_BITS, AT_EMPTY_PATH, F_DUPFD_CLOEXEC = 0xFFFFFFFF, 0x1000, 1030
+# Their handlers are examined; see interruptions.py. A shell sets many others each time.
+FOLLOWED_SIGNALS = signal.SIGCHLD, signal.SIGURG, signal.SIGALRM
 # With the position of an argument, a mask, and the value that makes the call harmless.
 HARMLESS_WITH = [
     *(
@@ -70,7 +73,11 @@ HARMLESS_WITH = [
     ("fstatat64", 3, AT_EMPTY_PATH, AT_EMPTY_PATH),
     ("statx", 2, AT_EMPTY_PATH, AT_EMPTY_PATH),
     ("prlimit64", 0, ALL_BITS, 0),
-    ("exit_group", 0, 1, 1),  # A failed spawn exits while the listener cannot run.
+    *(
+        ("rt_sigaction", 0, ALL_BITS, number)
+        for number in range(1, signal.NSIG)
+        if number not in FOLLOWED_SIGNALS
+    ),
 ]
 FOREIGN_ACTION, MASKED_EQUAL = 2, 7  # from seccomp.h
 FILTER_BYTES_MAX = 8 * 4096
@@ -136,6 +143,6 @@ def answer_on_same_core(listener: int) -> None:
     fcntl.ioctl(listener, SET_FLAGS, ON_SAME_CORE)
 
 
-def let_proceed(listener: int, number: int) -> None:
-    """Have the kernel carry out the held call with this number. Raises OSError."""
-    fcntl.ioctl(listener, SEND, ANSWER.pack(number, 0, 0, 1))
+def answer(listener: int, number: int, error: int) -> None:
+    """Fail a held call, or without an error let the kernel do it. Raises OSError."""
+    fcntl.ioctl(listener, SEND, ANSWER.pack(number, 0, -error, not error))

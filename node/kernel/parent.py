@@ -197,6 +197,25 @@ def original_environ() -> dict[bytes, bytes]:
     return {name: value for name, _, value in entries if name}
 
 
+def spawn_by_fork(
+    path: str, argv: list[bytes], environ: dict[bytes, bytes], fds: list[int]
+) -> int:
+    """Like `spawn`, but slower. This process's other threads can run meanwhile."""
+    import subprocess
+
+    process = subprocess.Popen(
+        argv,
+        executable=path,
+        env=environ,
+        stdin=fds[0],
+        stdout=fds[1],
+        stderr=fds[2],
+        preexec_fn=os.setpgrp,
+    )
+    process.returncode = 0  # Otherwise subprocess would reap it.
+    return process.pid
+
+
 def spawn(
     path: str, argv: list[bytes], environ: dict[bytes, bytes], fds: list[int]
 ) -> int:
@@ -207,19 +226,7 @@ def spawn(
         how = os.posix_spawn  # novm
         return how(path, argv, environ, file_actions=copies, setpgroup=0)
     else:
-        import subprocess
-
-        process = subprocess.Popen(
-            argv,
-            executable=path,
-            env=environ,
-            stdin=fds[0],
-            stdout=fds[1],
-            stderr=fds[2],
-            preexec_fn=os.setpgrp,
-        )
-        process.returncode = 0  # Otherwise subprocess would reap it.
-        return process.pid
+        return spawn_by_fork(path, argv, environ, fds)
 
 
 def _arguments(command: bytes) -> list[bytes]:
@@ -273,6 +280,7 @@ class Parent:
         # Without this, Ubuntu would not let the node's SIGILL tracer attach.
         prctl(PR_SET_PTRACER, os.getppid())
         self._signals = catch_signals()
+        self._launch = spawn
         self._shell = 0  # the pid of the task's bash, until that has ended
         self._client: ViewEntrance | None = None  # set by the first task in a view
         self._renamer: ViewRenamer | None = None  # set when a task first needs it
@@ -359,18 +367,18 @@ class Parent:
             return
         argv = _arguments(command)
         try:
-            self._shell = spawn(self._bash, argv, environ, fds)
+            self._shell = self._launch(self._bash, argv, environ, fds)
         except (FileNotFoundError, NotADirectoryError):
             if self._client is None:
                 raise
-            self._shell = spawn("/bin/bash", argv, environ, fds)  # the caller's
+            self._shell = self._launch("/bin/bash", argv, environ, fds)  # the caller's
 
     def _spawn_plain(self, argv: list[bytes], environ: Environ, fds: list[int]) -> bool:
         """Start a program without bash. If that fails, bash will say why."""
         if argv[0] not in self._programs:
             self._programs[argv[0]] = _find(argv[0], environ.get(b"PATH", b""))
         try:
-            self._shell = spawn(self._programs[argv[0]], argv, environ, fds)
+            self._shell = self._launch(self._programs[argv[0]], argv, environ, fds)
         except OSError:
             return False
         return True
@@ -428,6 +436,9 @@ class Parent:
         return self._client
 
     def _seal(self, sealing: Sealing, environ: Environ) -> None:
+        import subprocess  # noqa: F401  It cannot be imported in the view.
+
+        self._launch = spawn_by_fork  # The seal's thread answers the child's calls.
         sources, plan = sealing
         for name, source in sources:
             module = sys.modules[name] = type(sys)(name)

@@ -20,6 +20,8 @@ PATHS = (
     "node/view/places.py",
     "node/kernel/call_filter.py",
     "node/kernel/process_memory.py",
+    "node/view/seal/own_processes.py",
+    "node/view/seal/interruptions.py",
     "node/view/seal/path_rules.py",
     "node/view/seal/call_rules.py",
     "node/view/seal/seal_listener.py",

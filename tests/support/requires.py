@@ -17,6 +17,8 @@ PACKAGES = {  # on Debian, where the name differs
     **{"mkfs.exfat": "exfatprogs", "mount.exfat-fuse": "exfat-fuse"},
     **{"pdftotext": "poppler-utils", "Rscript": "r-base-core"},
     "/usr/lib/openssh/sftp-server": "openssh-sftp-server",
+    **{"/usr/bin/javac": "default-jdk-headless", "/usr/bin/node": "nodejs"},
+    "/usr/bin/go": "golang-go",
     "mkfs.ext4": "e2fsprogs",
     "convert": "imagemagick",
     "/usr/bin/python3": "python3",

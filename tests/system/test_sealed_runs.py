@@ -28,6 +28,10 @@ hold() {
 """
 POST = 'echo x >"/dev/tcp/$HOST/$PORT"'
 TALK = """perl -MIO::Socket::UNIX -e 'IO::Socket::UNIX->new(shift)' "$S/socket" """
+SERVE = "perl -MIO::Socket::INET -e 'IO::Socket::INET->new(@ARGV)'"
+OFFER = "perl -MIO::Socket::UNIX -e 'IO::Socket::UNIX->new(Local => shift)'"
+# The signal is SIGRTMIN, as for `kill` below.
+BY_PIDFD = "perl -e 'open F, shift; syscall 424, fileno F, 34, 0, 0'"
 # Each script hides its errors, and has the reason for which its copy is dropped.
 EFFECTS = {
     "post_first": (f"{POST}; hold", "it uses the network"),
@@ -44,6 +48,9 @@ EFFECTS = {
     "signal": ('hold; kill -s RTMIN "$OTHER"', "it signals"),
     "fifo": ('hold; read -r <"$S/fifo"', "fifo"),
     "ipc": ("hold; perl -e 'shmctl(shmget(0, 9, 0600), 0, 0)'", "system call shmget"),
+    "serve": (f"hold; {SERVE} Listen 1", "it opens a socket for others"),
+    "offer": (f'hold; {OFFER} "$S/offered"', "it opens a socket for others"),
+    "pidfd": (f'hold; {BY_PIDFD} "/proc/$OTHER"', ""),
     "left": ('hold; echo left >>"${TMPDIR:-$S}/log"', "it leaves log in TMPDIR"),
 }
 HARMLESS = {
@@ -143,7 +150,7 @@ def test_each_effect_happens_once_even_if_the_task_hides_errors(caller):
                 assert reason in await_why(caller, ids[name], "no more copies"), name
         caller.check("leoronic_wait " + " ".join(ids) + "; leoronic_wait child")
         assert (connections(web), connections(local)) == (2, 1)
-        assert (fifo.read(99), counter.communicate()[0]) == (b"2\n3\n", b"1")
+        assert (fifo.read(99), counter.communicate()[0]) == (b"2\n3\n", b"11")
     assert (
         sorted((shared / "log").read_text().split()) == "append left link trap".split()
     )

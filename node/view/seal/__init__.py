@@ -9,6 +9,8 @@ killed, and its original goes on.
     call_filter      which calls pass at once (in node/kernel/)
     call_rules       what each of the others does
     path_rules       which files a copy may change, and which it may see
+    own_processes    which processes it may signal and change
+    interruptions    whether a signal may have made a held call fail
     seal_listener    the thread, and the copy's temporary folders
 
 This guards against what ordinary programs do. It is no defence against a hostile one,

@@ -1,37 +1,61 @@
 """Rules for the system calls that a sealed copy's filter holds.
 
-A held call that has no rule is a breach.
+A held call that has no rule is a breach. A few are refused instead, but only those that
+a program must expect to fail on some systems, and for which it then has another way.
 """
 
 from __future__ import annotations
 
+import errno
 import fcntl
 import os
+import re
+import signal
 import socket
 import struct
 from typing import Callable, Sequence
 
 from node.kernel.process_memory import read_memory
 from node.kernel.rename_filter import AT_FDCWD, O_PATH, PATH_BYTES, as_c_int
-from node.view.seal.path_rules import SYSTEM, Breach, PathRules, Target, is_own_process
+from node.view.seal.interruptions import Interruptions
+from node.view.seal.own_processes import is_own_process, number_of
+from node.view.seal.path_rules import SYSTEM, Breach, PathRules, Target
 
-F_SETOWN_EX, AT_SYMLINK_FOLLOW = 15, 0x400
+F_SETOWN_EX, AT_SYMLINK_FOLLOW, SA_RESTART = 15, 0x400, 0x10000000
+TIMER_SIGNALS = signal.SIGALRM, signal.SIGVTALRM, signal.SIGPROF  # by setitimer's kind
 ADDRESS_BYTES_MAX = 128
 # 32-bit x86 has one call for these, which takes their arguments from memory.
-SOCKET_CALLS = {1: "socket", 2: "bind", 3: "connect", 11: "sendto", 16: "sendmsg"}
-USES_NETWORK = "it uses the network"
+SOCKET_CALLS = {
+    **{1: "socket", 2: "bind", 3: "connect", 4: "listen"},
+    **{11: "sendto", 16: "sendmsg"},
+}
+USES_NETWORK, OPENS_SOCKET = "it uses the network", "it opens a socket for others"
+# Each Java machine offers its counters to monitors here, whatever TMPDIR says.
+_JAVA_COUNTERS = re.compile(r"/tmp/hsperfdata_[^/]+")
+
+
+class CallRefused(Exception):
+    """A call is to fail, and the copy goes on."""
+
+    def __init__(self, error: int) -> None:
+        self.error = error
 
 
 class HeldCall:
     """A call that waits for its verdict. Methods take the positions of arguments."""
 
-    def __init__(self, files: PathRules, pid: int, words: Sequence[int]) -> None:
+    def __init__(
+        self, files: PathRules, signals: Interruptions, pid: int, words: Sequence[int]
+    ) -> None:
         self.files = files
+        self.signals = signals
         self.pid = pid
         self.words = words
 
     def judge(self, name: str) -> None:
-        """Raise Breach unless it is harmless. OSError means that this is not known."""
+        """Raise Breach or CallRefused unless it may proceed; OSError if unsure."""
+        if name.isdigit():  # It is newer than libseccomp, so many kernels lack it too.
+            raise CallRefused(errno.ENOSYS)
         if name not in _RULE_OF:
             raise Breach(f"it makes the system call {name}")
         _RULE_OF[name](self)
@@ -80,6 +104,8 @@ def _read_or_open(call: HeldCall, at: int, flags: int | None, mode: int = 0) -> 
     may_write = (flags or 0) & (os.O_ACCMODE | os.O_CREAT | os.O_TRUNC)
     if path.startswith(SYSTEM) and not (may_write or "/fd/" in path or ".." in path):
         return
+    if (flags or 0) & os.O_NOFOLLOW and _JAVA_COUNTERS.fullmatch(path):
+        raise CallRefused(errno.EACCES)
     target = call.find(path, call.number(0) if at else AT_FDCWD)
     if flags is None or flags & O_PATH:
         call.files.look(target)
@@ -89,6 +115,16 @@ def _read_or_open(call: HeldCall, at: int, flags: int | None, mode: int = 0) -> 
 
 def _openat2(call: HeldCall) -> None:
     _read_or_open(call, 1, *struct.unpack("2Q", call.memory(2, 16)))
+
+
+def _make_folder(call: HeldCall, target: Target, mode: int) -> None:
+    if _JAVA_COUNTERS.fullmatch(target.path):
+        raise CallRefused(errno.EACCES)
+    call.files.make_folder(target, mode)
+
+
+def _refuse(call: HeldCall) -> None:
+    raise CallRefused(errno.ENOSYS)
 
 
 def _rename(call: HeldCall, source: Target, target: Target) -> None:
@@ -116,9 +152,8 @@ def _fcntl(call: HeldCall) -> None:
 # --- processes ------------------------------------------------------------------------
 
 
-def _affect(call: HeldCall, at: int = 0) -> None:
+def _affect(pid: int) -> None:
     """Judge a call that acts on a pid. A negative one names that process's group."""
-    pid = call.number(at)
     try:
         is_own = not pid or is_own_process(abs(pid))
     except (FileNotFoundError, ProcessLookupError):
@@ -130,7 +165,37 @@ def _affect(call: HeldCall, at: int = 0) -> None:
 def _set_priority(call: HeldCall, of_process: int) -> None:
     if call.number(0) != of_process:
         raise Breach("it changes the priority of other processes")
-    _affect(call, 1)
+    _affect(call.number(1))
+
+
+def _signal(call: HeldCall, pid: int, at: int) -> None:
+    _affect(pid)
+    call.signals.note_signal(pid, call.number(at))
+
+
+def _signal_by_descriptor(call: HeldCall) -> None:
+    pid = number_of(call.pid, "Pid", f"fdinfo/{call.number(0)}")
+    if not pid:  # It is in another namespace.
+        raise Breach("it signals or changes another process")
+    if pid > 0:  # Otherwise it has ended.
+        _signal(call, pid, 1)
+
+
+def _set_handler(call: HeldCall) -> None:
+    layout = struct.Struct("2L")
+    handler, flags = layout.unpack(call.memory(1, layout.size) or bytes(layout.size))
+    if handler > signal.SIG_IGN and not flags & SA_RESTART:
+        call.signals.note_handler(call.pid, call.number(0))
+
+
+def _set_timer(call: HeldCall, number: int) -> None:
+    call.signals.note_signal(call.pid, number)
+
+
+def _make_timer(call: HeldCall) -> None:
+    layout = struct.Struct("Pi")
+    event = call.memory(1, layout.size)
+    _set_timer(call, layout.unpack(event)[1] if event else signal.SIGALRM)
 
 
 # --- sockets --------------------------------------------------------------------------
@@ -146,20 +211,40 @@ def _address(call: HeldCall) -> tuple[int, bytes]:
     return struct.unpack_from("H", address)[0], address[2:]
 
 
+def _socket_file(call: HeldCall, address: bytes) -> Target:
+    """Return the file of a Unix socket's address. An abstract one is anybody's."""
+    path = os.fsdecode(address.partition(b"\0")[0])
+    if not path:
+        raise Breach("it uses a socket that has no file")
+    return call.find(path)
+
+
 def _bind(call: HeldCall) -> None:
-    """Allow only a bind to any free port, with which libraries test for IPv6."""
+    """Allow its own TMPDIR, and any free port, with which libraries test for IPv6."""
     family, rest = _address(call)
-    if family == socket.AF_UNIX or any(rest[:2]):
-        raise Breach("it opens a socket for others")
+    if family == socket.AF_UNIX:
+        target = _socket_file(call, rest)
+        if not call.files.is_in_tmpdir(target.path):
+            raise Breach(OPENS_SOCKET)
+        call.files.create(target)
+    elif any(rest[:2]):
+        raise Breach(OPENS_SOCKET)
+
+
+def _listen(call: HeldCall) -> None:
+    """A Unix socket cannot listen without a `bind`, but others can."""
+    descriptor = f"/proc/{call.pid}/fd/{call.number(0)}"
+    if not os.getxattr(descriptor, "system.sockprotoname").startswith(b"UNIX"):
+        raise Breach(OPENS_SOCKET)
 
 
 def _connect(call: HeldCall) -> None:
     family, rest = _address(call)
     if family != socket.AF_UNIX:
         raise Breach(USES_NETWORK)
-    path = os.fsdecode(rest.partition(b"\0")[0])
-    if not path or call.find(path).status is not None:
-        raise Breach(f"it connects to {path or 'a socket'}")
+    path, status, _ = _socket_file(call, rest)
+    if status is not None and not call.files.is_in_tmpdir(path):
+        raise Breach(f"it connects to {path}")
 
 
 def _send(has_address: bool) -> None:
@@ -168,7 +253,8 @@ def _send(has_address: bool) -> None:
 
 
 def _socketcall(call: HeldCall) -> None:
-    inner = HeldCall(call.files, call.pid, struct.unpack("6I", call.memory(1, 24)))
+    words = struct.unpack("6I", call.memory(1, 24))
+    inner = HeldCall(call.files, call.signals, call.pid, words)
     inner.judge(SOCKET_CALLS.get(call.number(0), "for a socket"))
 
 
@@ -184,8 +270,8 @@ RULES: dict[str, Callable[[HeldCall], None]] = {
         lambda c: _read_or_open(c, 1, None)
     ),
     "getdents getdents64": lambda c: c.files.list_folder(c.opened()),
-    "mkdir": lambda c: c.files.make_folder(c.file(0, False), c.words[1]),
-    "mkdirat": lambda c: c.files.make_folder(c.file_at(1, False), c.words[2]),
+    "mkdir": lambda c: _make_folder(c, c.file(0, False), c.words[1]),
+    "mkdirat": lambda c: _make_folder(c, c.file_at(1, False), c.words[2]),
     "mknod": lambda c: _make_node(c, c.file(0, False), c.number(2)),
     "mknodat": lambda c: _make_node(c, c.file_at(1, False), c.number(3)),
     "symlink": lambda c: c.files.create(c.file(1, False)),
@@ -210,16 +296,25 @@ RULES: dict[str, Callable[[HeldCall], None]] = {
     ),
     "flock ioctl": lambda c: c.files.control(c.opened()),
     "fcntl fcntl64": _fcntl,
-    "kill tkill tgkill rt_sigqueueinfo rt_tgsigqueueinfo pidfd_open prlimit64": _affect,
-    "sched_setaffinity sched_setscheduler sched_setparam sched_setattr": _affect,
+    "io_uring_setup": _refuse,  # Many systems switch it off.
+    "kill tkill rt_sigqueueinfo": lambda c: _signal(c, c.number(0), 1),
+    "tgkill rt_tgsigqueueinfo": lambda c: _signal(c, c.number(0), 2),
+    "pidfd_send_signal": _signal_by_descriptor,
+    "rt_sigaction": _set_handler,
+    "alarm": lambda c: _set_timer(c, signal.SIGALRM),
+    "setitimer": lambda c: _set_timer(c, TIMER_SIGNALS[c.number(0)]),
+    "timer_create": _make_timer,
+    "exit_group": lambda c: c.signals.note_exit(c.pid),
+    "pidfd_open prlimit64 sched_setaffinity sched_setscheduler sched_setparam "
+    "sched_setattr": lambda c: _affect(c.number(0)),
     "setpriority": lambda c: _set_priority(c, os.PRIO_PROCESS),
     "ioprio_set": lambda c: _set_priority(c, 1),
     "socket": _socket,
     "bind": _bind,
+    "listen": _listen,
     "connect": _connect,
     "sendto": lambda c: _send(bool(c.words[4])),
     "sendmsg": lambda c: _send(any(c.memory(1, struct.calcsize("P")))),
     "socketcall": _socketcall,
-    "exit_group": lambda c: None,  # It is held to reveal an interrupted call before it.
 }
 _RULE_OF = {name: rule for names, rule in RULES.items() for name in names.split()}

@@ -17,6 +17,7 @@ import stat
 from typing import NamedTuple, Sequence
 
 from node.view.places import SCRATCH, descent, is_hidden_in, is_nodes
+from node.view.seal.own_processes import is_own_process
 from node.workspace.cache_names import is_bytecode
 
 LINK_HOPS_MAX = 40  # as in Linux
@@ -25,6 +26,7 @@ SYSTEM = "/usr/", "/lib/", "/lib64/", "/bin/", "/sbin/", "/etc/", "/proc/", "/sy
 DEVICES = {f"/dev/{name}" for name in "null zero full random urandom tty".split()}
 SHARED_MEMORY, SEMAPHORE = "/dev/shm", "/dev/shm/sem."
 _OF_PROCESS = re.compile(r"/proc/(\d+)/")
+_SETTING_OF_PROCESS = re.compile(r"/proc/(\d+)(?:/task/\d+)?/[^/]+")
 
 
 class Breach(Exception):
@@ -52,16 +54,6 @@ class Target(NamedTuple):
     path: str
     status: os.stat_result | None = None  # None if it is missing
     is_reachable: bool = True  # Otherwise `path` is a folder on the way.
-
-
-def is_own_process(pid: int) -> bool:
-    """Return whether the task has started a process. Raises OSError if it is gone."""
-    while pid > 1:
-        with open(f"/proc/{pid}/stat", "rb") as file:
-            pid = int(file.read().rpartition(b")")[2].split()[1])
-        if pid == os.getpid():  # which adopts the task's orphans
-            return True
-    return False
 
 
 def _prefixes(folders: Sequence[str]) -> tuple[str, ...]:
@@ -135,6 +127,10 @@ class PathRules:
         is_compiled = is_bytecode(path) or path.endswith("/__pycache__")
         return not path or is_compiled or path in self.private
 
+    def is_in_tmpdir(self, path: str) -> bool:
+        """Return whether only the copy can have made a file, or can reach it."""
+        return path.startswith(self._temporary + "/")
+
     # --- seeing -----------------------------------------------------------------------
 
     def look(self, target: Target) -> None:
@@ -192,7 +188,9 @@ class PathRules:
         elif not stat.S_ISREG(status.st_mode):  # Reading takes data from others.
             raise Breach(f"it uses {path}")
         elif flags & (os.O_ACCMODE | os.O_TRUNC) and os.access(path, os.W_OK):
-            raise Breach(f"it writes to {path}")
+            setting = _SETTING_OF_PROCESS.fullmatch(path)
+            if not (setting and is_own_process(int(setting[1]))):
+                raise Breach(f"it writes to {path}")
         else:
             self.look(target)
 

@@ -14,7 +14,7 @@ import threading
 from contextlib import suppress
 from typing import Callable, Iterator
 
-from node.kernel.call_filter import CallFilter, answer_on_same_core, let_proceed
+from node.kernel.call_filter import CallFilter, answer, answer_on_same_core
 from node.kernel.namespaces import MS_RDONLY, call, overlay
 from node.kernel.rename_filter import (
     O_PATH,
@@ -31,7 +31,8 @@ from node.view.places import (
     is_within,
     is_within_any,
 )
-from node.view.seal.call_rules import HeldCall
+from node.view.seal.call_rules import HeldCall, CallRefused
+from node.view.seal.interruptions import Interruptions
 from node.view.seal.path_rules import Breach, PathRules, SealPlan
 
 DISK_LOOK_S = 0.1
@@ -62,6 +63,8 @@ class Seal(Renamer):
         self._filter = CallFilter()
         self._has_begun = threading.Event()
         self._next_number: int | None = None
+        self._signals = Interruptions()
+        self._is_renaming = False  # Such a call must not be repeated.
         super().__init__()
         self._top = _new_folder(self._plan.directory)
         self._temporary = f"{self._top}/tmp"
@@ -152,18 +155,22 @@ class Seal(Renamer):
         return True
 
     def _on_interrupted(self) -> None:
-        """Programs do not expect EINTR from `stat`, and take the file for missing."""
-        self._drop("disturbed", "a signal has interrupted one of its system calls")
+        if self._is_renaming or self._signals.may_fail:
+            self._drop("disturbed", "a signal has interrupted one of its system calls")
 
     def _answer(self, number: int, pid: int, call: int, kind: int, *words: int) -> None:
         if self._next_number not in (None, number):
             self._on_interrupted()
         self._next_number = number + 1
+        self._signals.note_call(pid)
         name = self._filter.name_of(call)
+        error = 0
         try:
             if kind != self._filter.architecture:
                 raise Breach("it runs a program of another architecture")
-            HeldCall(self._files, pid, words).judge(name)
+            HeldCall(self._files, self._signals, pid, words).judge(name)
+        except CallRefused as refusal:
+            error = refusal.error
         except Breach as breach:
             self._drop("breach", str(breach))
         except Exception:  # Whatever it is, the call must not proceed.
@@ -172,6 +179,8 @@ class Seal(Renamer):
         if self._is_over.is_set():
             return
         if name.startswith("rename"):
+            self._is_renaming = True
             super()._answer(number, pid, call, kind, *words)
+            self._is_renaming = False
         else:
-            let_proceed(self._fd, number)
+            answer(self._fd, number, error)

@@ -1,6 +1,7 @@
 """The rules for a sealed copy's files and memory, without any seccomp filter."""
 
 import os
+import subprocess
 import time
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -79,6 +80,15 @@ def test_tmpdir_may_have_temporary_files_but_no_locks(opens):
     assert not opens("../tmp/c", os.O_RDONLY)
     assert "as a lock" in opens("../tmp/c", WRITE)
     assert "it writes to" in opens("/dev/shm/fixed name", WRITE | os.O_EXCL, 0o600)
+
+
+def test_only_the_settings_of_its_own_processes_may_be_written(opens, tmp_path):
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as own:
+        for name in "coredump_filter", f"task/{own.pid}/comm":
+            assert not opens(f"/proc/{own.pid}/{name}", os.O_RDWR)
+        outside = f"/proc/{own.pid}/root{tmp_path}/work2/old"
+        assert "it writes to" in opens(outside, os.O_RDWR)
+    assert "it writes to" in opens(f"/proc/{os.getpid()}/coredump_filter", os.O_RDWR)
 
 
 def test_a_device_may_not_even_be_read(opens):
