@@ -158,6 +158,15 @@ class ReferenceChecks:
                 now = self._table.reloaded(reference)
                 self._table.update([now._replace(is_mixed=True)])
 
+    def replace_seen(self, reference: Reference, seen: str) -> bool:
+        """Note all reads so far, unless anything has been noted since the reference."""
+        with self._locks.held(reference.path):
+            now = self._table.reloaded(reference)
+            if (now.latest, now.seen) != (reference.latest, reference.seen):
+                return False
+            self._table.update([now._replace(seen=seen)])
+        return True
+
     def _note(self, reference: Reference, note: Callable[[SeenBytes], None]) -> bool:
         """Change what has been seen, unless a later status has been accepted."""
         if reference.seen is None:

@@ -39,6 +39,13 @@ def served_version(stamp: Stamp, seen: SeenBytes) -> str:
     return PREFIX + " ".join([*map(str, stamp), seen.encode(SPANS_MAX)])
 
 
+def parse_served(version: str) -> tuple[Stamp, SeenBytes]:
+    """Undo `served_version`."""
+    words = version.split()[1:]
+    count = len(Stamp._fields)
+    return Stamp._make(map(int, words[:count])), SeenBytes(" ".join(words[count:]))
+
+
 def is_unread(version: str) -> bool:
     """Return whether a version shows that its view has served none of the file."""
     return version.startswith(PREFIX) and len(version.split()) <= 1 + len(Stamp._fields)

@@ -4,7 +4,8 @@ node/view/worker/lending.py says what a lent input is.
 
 The server examines a user's file after each read. A layer that refers to the file does
 not, so a run at home counts only if nothing has happened to it from start to end, or if
-its checksum shows that it has not been edited (home_checksums.py).
+its checksum shows that it has not been edited (home_checksums.py). The server takes
+checksums too, so a file of which it is the first reader is not read a second time.
 
 Everything here may block, so it runs in the thread of the run's slot.
 """
@@ -22,7 +23,7 @@ from node.contents.disk_presence import DiskAway
 from node.contents.filesystem import status_of
 from node.contents.manifest import Entry
 from node.contents.references import Reference
-from node.contents.unsent_versions import has_unsent_version
+from node.contents.unsent_versions import has_unsent_version, parse_served
 from node.errors import FileChanged, words
 from node.futures import NEVER
 from node.kernel.file_calls import ask_served_version
@@ -70,6 +71,7 @@ class LentInputs:
         self._references: dict[str, Reference] = {}  # by path, as at the start
         self._shown = ""  # see `begin`
         self._sampled: set[str] = set()  # the paths of those that get no checksum
+        self._served: set[str] = set()  # and of those that get it from the server
         self._checksums = HomeChecksums(contents.originals.checks)
 
     def begin(self, first: Record, shown: str) -> Void | None:
@@ -99,7 +101,10 @@ class LentInputs:
             if not is_as_written(f"{shown}/{path}", entry.size, entry.time_ns):
                 self._job.hides_inputs = True
                 raise OSError(f"its view lacks {path}, so it gets a copy")
-        self._checksums.start([e.digest for e in found if e.path not in self._sampled])
+        unread = (e for e in found if self._references[e.path].seen == "")
+        self._served = {entry.path for entry in unread if entry not in self._direct}
+        others = self._sampled | self._served
+        self._checksums.start([e.digest for e in found if e.path not in others])
         return self.void_of(first) if self._changed else None
 
     def _read_in_parts(self, record: Record) -> set[str]:
@@ -143,6 +148,8 @@ class LentInputs:
     def void_of(self, record: Record) -> Void | None:
         """Return why a run does not count, if a file in place is not as it was."""
         for path, entry in self._named_by(record):
+            if path in self._served and not self._take_served(entry):
+                self._served.remove(path)
             try:
                 self._contents.originals.locate(entry.digest)
             except DiskAway as away:
@@ -164,6 +171,23 @@ class LentInputs:
                 return void_by_touch(entry.path, record)
         return None
 
+    def _take_served(self, entry: Entry) -> bool:
+        """Note what the server has read of a file; return whether to go on so."""
+        reference = self._references[entry.path]
+        with suppress(OSError):
+            stamp, seen = parse_served(
+                ask_served_version(f"{self._shown}/{entry.path}")
+            )
+            text = seen.encode()
+            if text == reference.seen:
+                return True
+            if seen.is_complete and stamp.reduced() == reference.latest:
+                if self._contents.originals.checks.replace_seen(reference, text):
+                    self._references[entry.path] = reference._replace(seen=text)
+                    self._checksums.add(self._references[entry.path])
+                    return not self._checksums.is_whole(entry.digest)
+        return False
+
     def note_reads(self, run: FinishedRun, written: Collection[str]) -> Void | None:
         """Complete the checksums for a run that has replaced or removed some paths.
 
@@ -172,7 +196,11 @@ class LentInputs:
         used = dict(self._named_by(run.record))
         used.update((p, self._in_place[p]) for p in written if p in self._in_place)
         until = time.monotonic() + run.took_s  # A longer reading is not worth it.
-        found = (entry for path, entry in used.items() if path in self._references)
+        found = (
+            entry
+            for path, entry in used.items()
+            if path in self._references and path not in self._served
+        )
         unfinished = (e for e in found if not self._checksums.is_whole(e.digest))
         for number, entry in enumerate(unfinished):
             if entry.path in written and entry in self._direct:

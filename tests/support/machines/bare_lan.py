@@ -34,6 +34,7 @@ HOST = None  # this host's own root, with all of its programs
 BARE = "bullseye", "amd64"
 BARE_I386 = "bookworm", "i386"
 FAST_ETHERNET = "100mbit"
+AS_ON_OLD_KERNEL = "node/view/worker/lending", "DIRECT_SINCE = [99]"
 
 # Neither is 65534, which is also the owner of unmapped files in a user namespace.
 USERS = {"ann": 1501, "bob": 1502}
@@ -91,6 +92,7 @@ class Setup(NamedTuple):
     memory_mb: int = 0  # With a quota, all its processes together get this much.
     copy_limit: str = ""  # LEORONIC_COPY_LIMIT
     follows_mounts: bool = False  # It sees changes below the test's shared mounts.
+    has_old_kernel: bool = False  # Its views read inputs as they do before Linux 6.16.
 
 
 CALLER = Setup(HOST, is_caller=True)
@@ -120,6 +122,8 @@ class UserMachine(netlab.Machine):
         for name in _bytecode_for(setup.system) if setup.system == BARE else ():
             (self.program / name).parent.mkdir(exist_ok=True)
             shutil.copy2(str(CHECKOUT / name), str(self.program / name))
+        if setup.has_old_kernel:
+            self.change_program(*AS_ON_OLD_KERNEL)
         path = PATH
         if setup.is_caller:
             tools = self.user_home / "tools" / "bin"
