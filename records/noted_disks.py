@@ -23,6 +23,7 @@ WRITTEN = 3  # That path does not exist yet, so it is probably a result.
 UNMOUNTED = "is not mounted"
 EXCHANGED = "has been replaced by another one"
 SILENT = "does not answer"
+RECONNECTED = "was disconnected for a moment"
 FULL = "is full"
 
 

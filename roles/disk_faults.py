@@ -40,7 +40,7 @@ class DiskFaults:
         disks = self._core.needed_disks()
         table = mount_table() if disks else None
         if disks != self._needed.disks or table is not self._table:
-            self._needed.disks = disks
+            self._needed.follow(disks)
             self._table = table
             for disk in disks:
                 if not (disk in self._faults or is_listed(disk)):

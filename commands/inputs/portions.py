@@ -8,7 +8,7 @@ from typing import Callable, Iterator
 from cluster.disk_waits import PATIENCE_S
 from commands.inputs.input_request import ChosenInputs, InputRequest
 from commands.port.remote_work import Json, SiteUnreachable
-from node.contents.disk_presence import fault_of
+from node.contents.disk_presence import connection_to, fault_of
 from node.kernel.mounts import have_mounts_changed, mounts_version
 from records.noted_disks import REACHABLE, Disks
 
@@ -46,14 +46,15 @@ def with_disks(disks: Disks, answer: Callable[[], Iterator[Json]]) -> Iterator[J
     while True:
         _await_disks(needed)
         version = mounts_version()
+        connections = list(map(connection_to, needed))
         replies = answer()
         try:
             first = list(_up_to_inputs(replies))
         except OSError:
-            if not _were_disturbed(needed, version):
+            if not _were_disturbed(needed, version, connections):
                 raise
         else:
-            if not _were_disturbed(needed, version):
+            if not _were_disturbed(needed, version, connections):
                 break
     while first:
         yield first.pop(0)
@@ -70,9 +71,11 @@ def _await_disks(disks: Disks) -> None:
                 raise SiteUnreachable(disk.shown(fault))
 
 
-def _were_disturbed(disks: Disks, version: int) -> bool:
+def _were_disturbed(disks: Disks, version: int, connections: list[int]) -> bool:
     points = [disk.point for disk in disks]
-    return have_mounts_changed(version, points) or any(map(fault_of, disks))
+    if have_mounts_changed(version, points) or any(map(fault_of, disks)):
+        return True
+    return connections != list(map(connection_to, disks))
 
 
 def _up_to_inputs(replies: Iterator[Json]) -> Iterator[Json]:

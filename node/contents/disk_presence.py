@@ -3,7 +3,8 @@
 A path alone cannot tell: without its disk, a file seems to have been removed, and a new
 one lands beneath the mount point. So whoever uses such paths first *holds* their disks.
 As for a local process, `umount` then refuses. A lazy unmount or a pulled cable can
-still take them away, so what was learned or written counts only after another check.
+still take them away, and a server may restart. So what was learned or written counts
+only after another check.
 
 Everything here may block, unless it says otherwise.
 """
@@ -12,13 +13,21 @@ from __future__ import annotations
 
 import errno
 import os
+import time
 from contextlib import closing, suppress
 from typing import Callable, Iterable, Iterator
 
 from node.disk import total_bytes
 from node.kernel import mounts
 from node.kernel.mounts import O_PATH, Mount, mount_table
-from records.noted_disks import EXCHANGED, SILENT, UNMOUNTED, Disks, NotedDisk
+from records.noted_disks import (
+    EXCHANGED,
+    RECONNECTED,
+    SILENT,
+    UNMOUNTED,
+    Disks,
+    NotedDisk,
+)
 
 NO_ROOM = errno.ENOSPC, errno.EDQUOT
 # What a file server's client returns while it has no connection.
@@ -30,6 +39,7 @@ UNCONNECTED = (
 UNANSWERED = (*UNCONNECTED, errno.EIO, errno.ESTALE, errno.ENODEV, errno.ENXIO)
 # Linux allocates in large pieces, so a refused write may leave this much free.
 FULL_BYTES, FULL_SHARE = 2 << 20, 16  # The latter is for tiny disks.
+AFTERMATH_S = 3.0  # for which errors are blamed on a new connection, once it is noticed
 
 
 class DiskAway(BlockingIOError):
@@ -50,9 +60,18 @@ def _kind_of(mount: Mount) -> str:
     return "nfs" if mount.kind == "nfs4" else mount.kind
 
 
+def _mounts_of(disk: NotedDisk) -> Iterator[Mount]:
+    return (m for m in mount_table().values() if (m.point, _kind_of(m)) == disk[:2])
+
+
 def is_listed(disk: NotedDisk) -> bool:
     """Return whether a disk of this kind is at its mount point. Does not block."""
-    return any((m.point, _kind_of(m)) == disk[:2] for m in mount_table().values())
+    return any(_mounts_of(disk))
+
+
+def connection_to(disk: NotedDisk) -> int:
+    """Return a number that changes if its server has been away. Does not block."""
+    return sum(map(mounts.connection_of, _mounts_of(disk)))
 
 
 def _open_point(disk: NotedDisk) -> tuple[int, Mount]:
@@ -117,11 +136,27 @@ def is_full(path: str) -> bool:
     return False
 
 
+def _answers(mount: Mount, top: str) -> bool:
+    if mounts.is_unplugged(mount):
+        return False
+    try:
+        os.statvfs(top)
+    except OSError as error:  # A server that is starting may not have the share yet.
+        return not (error.errno in UNANSWERED or mounts.is_smb(mount))
+    try:  # A local file system that has shut down still reports its size.
+        os.getxattr(top, "user.leoronic")
+    except OSError as error:
+        return error.errno not in UNANSWERED
+    return True
+
+
 class DiskHold:
     """Some disks that are in use, until `close`. Its methods raise DiskAway."""
 
     def __init__(self) -> None:
         self._held: dict[NotedDisk, tuple[int, Mount]] = {}
+        self._connections: dict[NotedDisk, int] = {}  # when each was first held
+        self.minds_reconnections = True
         self.foreign: Disks = ()  # Only another machine has these, even within ours.
 
     def add(self, disks: Iterable[NotedDisk]) -> None:
@@ -129,6 +164,7 @@ class DiskHold:
         for disk in disks:
             if disk not in self._held:
                 self._held[disk] = fd, mount = _open_point(disk)
+                self._connections[disk] = mounts.connection_of(mount)
                 now = _as_mounted(disk, fd, mount)
                 if now.kind != disk.kind or disk.uuid not in ("", now.uuid):
                     raise DiskAway(disk, EXCHANGED)
@@ -153,24 +189,25 @@ class DiskHold:
                 yield disk
 
     def check(self) -> None:
-        """Check that all have stayed mounted. Does not block."""
+        """Check that all have stayed mounted and connected. Does not block."""
         for disk in self.unmounted():
             raise DiskAway(disk, UNMOUNTED)
+        for disk in self._held:
+            self._check_connection(disk)
+
+    def _check_connection(self, disk: NotedDisk) -> None:
+        is_new = mounts.connection_of(self._held[disk][1]) != self._connections[disk]
+        if is_new and self.minds_reconnections:
+            raise DiskAway(disk, RECONNECTED)
 
     def try_out(self, disks: Iterable[NotedDisk] | None = None) -> None:
         """Check that some of them answer, or that all are mounted and answer."""
         if disks is None:
             self.check()
         for disk in self._held if disks is None else disks:
-            if mounts.is_unplugged(self._held[disk][1]):
+            if not _answers(self._held[disk][1], self.path_to(disk)):
                 raise DiskAway(disk, SILENT)
-            try:
-                os.statvfs(self.path_to(disk))
-                # A local file system that has shut down still reports its size.
-                os.getxattr(self.path_to(disk), "user.leoronic")
-            except OSError as error:
-                if error.errno in UNANSWERED:
-                    raise DiskAway(disk, SILENT) from None
+            self._check_connection(disk)
 
     def close(self) -> None:
         """Let go of all. That may complete a lazy unmount."""
@@ -198,12 +235,29 @@ class NeededDisks:
     def __init__(self) -> None:
         self.disks: Disks = ()
         self.report: Callable[[DiskAway], object] = lambda away: None
+        # Each one's latest connection, and until when errors are blamed on that.
+        self._connections: dict[NotedDisk, tuple[int, float]] = {}
+
+    def follow(self, disks: Disks) -> None:
+        """Learn which disks are needed. Does not block."""
+        known = self._connections
+        self._connections = {d: known.get(d) or (connection_to(d), 0.0) for d in disks}
+        self.disks = disks
 
     def check_around(self, path: str) -> None:
         """Raise DiskAway if that explains why a file cannot be read."""
         real = os.path.realpath(path) if self.disks else path
         for disk in self.disks:
-            fault = fault_of(disk) if disk.has(real) or disk.has(path) else ""
+            is_around = disk.has(real) or disk.has(path)
+            fault = fault_of(disk) or self._recent_fault(disk) if is_around else ""
             if fault:
                 self.report(DiskAway(disk, fault))
                 raise DiskAway(disk, fault)
+
+    def _recent_fault(self, disk: NotedDisk) -> str:
+        connection = connection_to(disk)
+        known, until = self._connections.get(disk, (connection, 0.0))
+        if known != connection:
+            until = time.monotonic() + AFTERMATH_S
+            self._connections[disk] = connection, until
+        return RECONNECTED if time.monotonic() < until else ""

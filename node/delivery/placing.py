@@ -497,6 +497,8 @@ class ResultPlacement:
         arrival = self._arrival
         full = staged.destination
         action, status, writers = self._choose(staged)
+        if action not in (Action.SKIP, Action.REPLACE, Action.REFRESH):
+            arrival.disks.try_out()  # A file that could not be read looks like another.
         if action is Action.SKIP:
             arrival.note_placed(full)
         elif action is Action.REFRESH:

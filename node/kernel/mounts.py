@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import select
 import threading
 from collections import deque
@@ -17,6 +18,7 @@ from records.compat import NamedTuple
 O_PATH = 0o10000000  # Some builds of Python lack the name.
 BY_UUID = "/dev/disk/by-uuid"
 DEVICES = "/sys/dev/block"
+SMB_SERVERS = "/proc/fs/cifs/DebugData"
 CHANGES_MAX = 1000  # that are remembered; an earlier one may have been anywhere
 
 
@@ -133,6 +135,26 @@ def is_unplugged(mount: Mount) -> bool:
     return not os.path.lexists(f"{DEVICES}/{mount.device}")
 
 
+def is_smb(mount: Mount) -> bool:
+    """Return whether a mount is a share of a Windows or Samba server."""
+    return mount.source.startswith("//")
+
+
+def connection_of(mount: Mount) -> int:
+    """Return a number that grows with each new connection to an SMB server, or else 0.
+
+    Unlike NFS, that client does not hide a restart of its server. Calls fail with any
+    error meanwhile, and writes that were not synced are lost. This asks no server.
+    """
+    if not is_smb(mount):
+        return 0
+    share = "\\".join(unescaped(mount.source).split("/")[:4])
+    text = os.fsdecode(read_kernel_file(SMB_SERVERS))
+    parts = re.split(r"Instance: (\d+)", text)  # A server's shares follow its number.
+    pairs = zip(parts[1::2], parts[2::2])
+    return sum(int(number) for number, rest in pairs if f"{share} Mounts:" in rest)
+
+
 def write_out(point: str) -> None:
     """Sync the file system at a mount point. Raises OSError if a write has failed."""
     from node.kernel.namespaces import call
@@ -155,7 +177,7 @@ def mount_sources() -> dict[str, str]:
     sources = {}
     machine = boot_id()
     for mount in _read_mounts():
-        is_remote = ":" in mount.source or mount.source.startswith("//")
+        is_remote = ":" in mount.source or is_smb(mount)
         where = mount.source if is_remote else f"{machine} {mount.device}"
         sources[mount.point] = f"{mount.kind.rstrip('4')} {where} {mount.root}"
     return sources

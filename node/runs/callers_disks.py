@@ -2,8 +2,9 @@
 
 Such a run reads and writes the paths outside its directory itself. So it starts only if
 their disks are there, and its view keeps them through a lazy unmount. It is void if one
-has stopped answering or filled up, whatever its exit code. A failure is also void if
-any of its disks has been unmounted. What it has written is synced before it counts.
+has stopped answering, reconnected or filled up, whatever its exit code. A failure is
+also void if that happens to any of its disks, or one has been unmounted. What it has
+written is synced before it counts.
 """
 
 from __future__ import annotations
@@ -40,17 +41,21 @@ from records.noted_disks import (
     DIRECT,
     FULL,
     REACHABLE,
+    RECONNECTED,
     SILENT,
     UNMOUNTED,
     WRITTEN,
     NotedDisk,
 )
+from records.record import Record
 
 SAMPLE_S = 0.25
 ANSWER_S = 5.0  # A disk that hangs must not keep a run that was stopped from ending.
 # A task that removes its partial result leaves nothing to wait for. After so many such
 # runs, it is taken to be too large for the disk.
 REFILLS_MAX = 3
+# Some servers drop each connection after a while, and a long task would never count.
+RECONNECTIONS_MAX = 2
 WAS_FULL = "was full"
 
 
@@ -60,6 +65,10 @@ class GuardedNode(NamedTuple):
     files: RunFiles
     journal: StartJournal
     views: ViewKeeper | None  # on another machine, where only shared mounts count
+
+
+def _count_voids(record: Record, text: str) -> int:
+    return sum(each.evidence.void == text for each in record.runs.values())
 
 
 class CallersDisks:
@@ -78,6 +87,8 @@ class CallersDisks:
         self._direct = [disk for disk in record.disks if disk.use >= DIRECT]
         self._kept: list[NotedDisk] = []  # Its view has these after an unmount too.
         self._hold = hold
+        lost = sum(_count_voids(record, d.shown(RECONNECTED)) for d in self._needed)
+        hold.minds_reconnections = lost < RECONNECTIONS_MAX
         self._partial = PartialResults(journal, self._hold)
         self._room: dict[NotedDisk, Extremes] = {}  # without the disk of the workspaces
         self._thread = files.loop.thread()
@@ -170,11 +181,12 @@ class CallersDisks:
             collected = await self._way.collect(runs)
             answered = Event(loop.timers)
             judging = self._thread.submit(self._judge, runs, collected)
-            if not runs[-1].has_succeeded:
+            last = runs[-1]
+            is_awaited = last.has_succeeded or (last.is_wanted and not last.was_stopped)
+            if not is_awaited:
                 judging.when_done(answered.set)
                 await answered.wait(loop.clock() + ANSWER_S)
-            is_awaited = runs[-1].has_succeeded or judging.is_done
-            return await judging if is_awaited else collected
+            return await judging if is_awaited or judging.is_done else collected
         finally:
             if runs[-1].is_last:
                 self._close()
@@ -242,7 +254,7 @@ class CallersDisks:
         if away.fault != WAS_FULL:
             self._files.contents.originals.disks.report(away)
             return Void(Lack.DISK, text)
-        count = sum(each.evidence.void == text for each in run.record.runs.values())
+        count = _count_voids(run.record, text)
         return Void(Lack.DISK if count < REFILLS_MAX else Lack.VERSION, text)
 
     def discard(self) -> None:

@@ -150,6 +150,7 @@ class Judge:
             notes=notes,
             unrenamed=execution.unrenamed,
             may_lack_a_rename=execution.may_lack_a_rename,
+            was_stopped=bool(execution.cause),
         )
         return EndingRun(run, ended, files)
 

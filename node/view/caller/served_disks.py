@@ -32,6 +32,9 @@ def served_from(
                 hold.add(_around(disks, denial.path))
                 hold.try_out()
                 raise
+            except OSError:
+                hold.try_out()
+                raise
             hold.check()
             if ask != "read":  # A name whose status fails is left out of an answer.
                 hold.try_out(own)

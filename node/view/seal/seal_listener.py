@@ -31,7 +31,7 @@ from node.view.places import (
     is_within,
     is_within_any,
 )
-from node.view.seal.call_rules import HeldCall, CallRefused
+from node.view.seal.call_rules import CallRefused, HeldCall
 from node.view.seal.interruptions import Interruptions
 from node.view.seal.path_rules import Breach, PathRules, SealPlan
 

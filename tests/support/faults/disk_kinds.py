@@ -58,6 +58,9 @@ class MountedDisk:
             self._processes.pop().wait()
         self.mount()
 
+    def signal_server(self, number):
+        self._processes[0].send_signal(number)
+
     def kill_server(self):
         while self._processes:
             self._processes[-1].kill()
