@@ -30,8 +30,9 @@ from records.noted_disks import (
 )
 
 NO_ROOM = errno.ENOSPC, errno.EDQUOT
-# What a file server's client returns while it has no connection.
+# What a file server's client returns while it has no connection, or opens files again.
 UNCONNECTED = (
+    *(errno.EAGAIN, errno.EBADF),
     *(errno.ENOTCONN, errno.ECONNABORTED, errno.ECONNRESET, errno.ECONNREFUSED),
     *(errno.EHOSTDOWN, errno.EHOSTUNREACH, errno.ENETUNREACH, errno.ETIMEDOUT),
 )

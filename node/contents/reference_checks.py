@@ -33,6 +33,7 @@ from leoronic.inputs.file_status import (
     stamp_of,
     unsettled_s,
 )
+from node.contents.cached_times import checked_status
 from node.contents.references import Reference, ReferenceTable
 from node.contents.seen_bytes import SeenBytes
 from node.disk import PIECE_BYTES, PathLocks, open_unblocked
@@ -80,7 +81,7 @@ class ReferenceChecks:
 
     def is_current(self, reference: Reference) -> bool:
         """Return whether the tasks that have read a file need not run again."""
-        if may_skip(reference.latest, os.stat(reference.path)):
+        if may_skip(reference.latest, checked_status(reference.latest, reference.path)):
             return not reference.is_mixed
         status = self.readable(reference)
         reference = self._table.reloaded(reference)
@@ -91,9 +92,10 @@ class ReferenceChecks:
     def is_intact(self, reference: Reference, path: str) -> bool:
         """Return whether the file at a path is known to be what its readers saw."""
         for _ in range(LOOKS_MAX):
-            status = os.stat(path)
+            status = checked_status(reference.latest, path)
             is_intact = self._is_intact(reference, path, status)
-            if not is_intact or is_undisturbed(stamp_of(status), os.stat(path)):
+            stamp = stamp_of(status)
+            if not is_intact or is_undisturbed(stamp, checked_status(stamp, path)):
                 return is_intact
         raise BlockingIOError(errno.EAGAIN, TOUCHED)
 
@@ -192,7 +194,7 @@ class ReferenceChecks:
 
 def _status_between_appends(reference: Reference) -> os.stat_result:
     """An append sets a file's times before its size, and a piece may outlast it."""
-    status = os.stat(reference.path)
+    status = checked_status(reference.latest, reference.path)
     if reference.marks and status.st_size == reference.latest.size:
         if compare(reference.latest, status) is Likeness.CHANGED:
             time.sleep(unsettled_s(stamp_of(status).changed_ns))

@@ -22,6 +22,7 @@ from leoronic.inputs.file_status import (
     is_undisturbed,
     stamp_of,
 )
+from node.contents.cached_times import checked_status
 from node.contents.seen_bytes import SeenBytes
 from node.disk import open_unblocked
 
@@ -60,7 +61,9 @@ def has_unsent_version(version: str, path: str, status: os.stat_result) -> bool:
             if not more:
                 return has_size_and_time(status, size, modified_ns)
             changed_ns, inode = more
-            likeness = compare(Stamp(size, modified_ns, changed_ns, inode), status)
+            known = Stamp(size, modified_ns, changed_ns, inode)
+            status = checked_status(known, path, status)
+            likeness = compare(known, status)
             if likeness is Likeness.UNSURE:
                 return has_seen_bytes(SeenBytes(" ".join(words[4:])), path, status)
             return likeness is Likeness.SAME
@@ -75,4 +78,5 @@ def has_seen_bytes(seen: SeenBytes, path: str, status: os.stat_result) -> bool:
         return True
     with open_unblocked(path) as file:
         is_equal = seen.matches(file.fileno())
-    return is_equal and is_undisturbed(stamp_of(status), os.stat(path))
+    stamp = stamp_of(status)
+    return is_equal and is_undisturbed(stamp, checked_status(stamp, path))

@@ -10,6 +10,7 @@ from leoronic.inputs.file_status import Likeness, compare_path, stamp_of
 from leoronic.inputs.tree import real_path
 from node.contents import sqlite_files
 from node.contents.content_store import ContentStore, digest_of_all, pieces_of
+from node.contents.disk_presence import UNCONNECTED
 from node.contents.filesystem import PART_PREFIX, status_of
 from node.contents.manifest import (
     DIRECTORY_VERSION,
@@ -57,7 +58,9 @@ class DeliverySite:
                 originals = self.contents.originals
                 references = originals.references(base)[:1]
                 is_equal = any(originals.checks.is_intact(r, path) for r in references)
-        except OSError:
+        except OSError as error:
+            if error.errno in UNCONNECTED:
+                raise
             if compare_path(stamp_of(status), path) is Likeness.AWAY:
                 raise
             return False
@@ -76,8 +79,11 @@ def has_log(path: str, status: os.stat_result) -> bool:
 
 
 def version_at(path: str, status: os.stat_result) -> str:
-    """Return the version of what is at a path; empty if it cannot be read."""
-    with suppress(OSError):
+    """Return the version of what is at a path; empty if it cannot be read.
+
+    Raises OSError if that is the fault of its server.
+    """
+    try:
         if stat.S_ISDIR(status.st_mode):
             return DIRECTORY_VERSION
         if stat.S_ISLNK(status.st_mode):
@@ -88,6 +94,9 @@ def version_at(path: str, status: os.stat_result) -> str:
                 return digest_of_all(pieces_of(copy))
         if stat.S_ISREG(status.st_mode):
             return digest_of_all(pieces_of(path))
+    except OSError as error:
+        if error.errno in UNCONNECTED:
+            raise
     return ""
 
 

@@ -6,10 +6,12 @@ import fcntl
 import os
 import signal
 import struct
+from contextlib import suppress
 
 FICLONE = 0x40049409  # the ioctl that makes a reflink; fcntl names it since 3.12
 LONG_BYTES = struct.calcsize("l")
 FS_IOC_GETVERSION = 0x80007601 | LONG_BYTES << 16
+AT_FDCWD, FORCE_SYNC, BASIC_STATS, STATX_BYTES = -100, 0x2000, 0x7FF, 256
 VERSION_BYTES_MAX = 16383  # No ioctl can return more.
 GET_SERVED_VERSION = (
     0x80004CF0 | VERSION_BYTES_MAX << 16
@@ -27,6 +29,16 @@ def generation_of(fd: int) -> bytes:
         return fcntl.ioctl(fd, FS_IOC_GETVERSION, bytes(LONG_BYTES)).rstrip(b"\0")
     except OSError:
         return b""
+
+
+def refresh_status(path: str) -> None:
+    """Have the kernel ask a file's server for its status, if that is possible."""
+    with suppress(AttributeError, ImportError):  # an old C library, or no ctypes
+        import ctypes
+
+        answer = ctypes.create_string_buffer(STATX_BYTES)
+        statx = ctypes.CDLL(None).statx
+        statx(AT_FDCWD, os.fsencode(path), FORCE_SYNC, BASIC_STATS, answer)
 
 
 def ask_served_version(path: str) -> str:

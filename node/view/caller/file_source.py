@@ -28,6 +28,7 @@ from leoronic.inputs.privacy import is_private
 from leoronic.inputs.remote_mounts import RemoteMounts
 from leoronic.inputs.small_files import ignore_rules
 from leoronic.inputs.tree import Tree, real_path, view_root
+from node.contents.cached_times import checked_status
 from node.contents.content_store import ContentStore
 from node.contents.disk_presence import DiskAway
 from node.contents.seen_bytes import SeenBytes
@@ -502,7 +503,7 @@ class FileSource:
         """Return where a version of a file is, if the requester may have it."""
         real = real_path(path)
         try:
-            status = os.lstat(real)
+            status = checked_status(row.stamp, real, os.lstat(real))
         except OSError as error:
             if isinstance(error, PermissionError):
                 raise Denied(FORBIDDEN, path) from None

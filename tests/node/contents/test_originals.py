@@ -4,9 +4,11 @@ import os
 
 import pytest
 
+from leoronic.inputs import file_status
 from node.contents.content_store import ContentStore
 from node.disk import PIECE_BYTES
 from node.errors import FileChanged
+from node.kernel import file_calls
 from node.runs.home_checksums import HomeChecksums
 from node.workspace.inputs_in_place import InputsInPlace
 from node.workspace.snapshot import Snapshot
@@ -130,3 +132,26 @@ def test_only_a_file_whose_blocks_shrink_is_expected_to_travel_compressed(site):
     snapshot.in_place = InputsInPlace(site.store, "node", set(names), False)
     files = snapshot.take((), [names])[0].files
     assert [file.name for file in files if file.digest in estimated] == ["c.csv"]
+
+
+@pytest.mark.parametrize("question", ["readable", "is_current", "is_intact"])
+def test_a_wrong_time_in_a_clients_cache_is_no_change(site, monkeypatch, question):
+    """An SMB client shows the time at which the file was closed."""
+    b"".join(site.store.pieces(site.digest))
+    (reference,) = site.store.originals.references(site.digest)
+    real_ns, refresh = reference.latest.modified_ns, file_calls.refresh_status
+
+    def ask():
+        path = [str(site.file)] if question == "is_intact" else []
+        return getattr(site.store.originals.checks, question)(reference, *path)
+
+    monkeypatch.setattr(file_status, "_kind_of", lambda device: "cifs")
+    os.utime(site.file, ns=(0, real_ns + 10**10))
+    assert not ask()
+    site.restart()
+    monkeypatch.setattr(
+        file_calls,
+        "refresh_status",
+        lambda path: refresh(path) or os.utime(path, ns=(0, real_ns)),
+    )
+    assert ask()

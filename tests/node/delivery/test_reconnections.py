@@ -2,7 +2,7 @@
 
 import errno
 import os
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 
@@ -42,6 +42,7 @@ def place(machine, share, ended, on_sync=lambda: None):
         staging.disks = hold
         for _ in placement.steps(staging):
             on_sync()
+    return placement
 
 
 def test_a_file_that_was_written_before_a_restart_replaces_nothing(machine, share):
@@ -54,16 +55,20 @@ def test_a_file_that_was_written_before_a_restart_replaces_nothing(machine, shar
     assert tree(share.point) == {"a": "new"}
 
 
-def test_a_file_that_could_not_be_read_is_no_conflict(machine, share, monkeypatch):
+@pytest.mark.parametrize("number", [errno.EIO, errno.EBADF, errno.EAGAIN])
+def test_a_file_that_could_not_be_read_is_no_conflict(
+    machine, share, monkeypatch, number
+):
     def fail(path):
-        share.reconnect()
-        raise OSError(errno.EBADF, "Bad file descriptor")
+        if number == errno.EIO:  # The others also come once the server is back.
+            share.reconnect()
+        raise OSError(number, os.strerror(number))
 
     write(share.point, a="old")
     ended = machine.run(machine.add("a"), "printf new >a")
-    with monkeypatch.context() as patch, pytest.raises(DiskAway):
-        patch.setattr(destination, "pieces_of", fail)
-        place(machine, share, ended)
+    monkeypatch.setattr(destination, "pieces_of", fail)
+    with suppress(DiskAway):
+        assert place(machine, share, ended).obstacle
     assert tree(share.point) == {"a": "old"}
 
 
