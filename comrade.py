@@ -41,6 +41,7 @@ from commands.port.wording import counted
 from commands.tasks import doctor
 from node.config import node_settings, setting_slips
 from node.config.homes import is_same_place, place_of
+from node.config.workspace_folder import with_workspace_folder
 from node.contents.content_store import DIGEST
 from node.errors import Misuse, Quit
 from node.futures import spawn
@@ -446,6 +447,7 @@ def main(args: Sequence[str]) -> int:
         is_first = getting_cookie.prepare_comrade(config)
     except KeyboardInterrupt:  # After --background, 0 would mean that it is running.
         return Misuse.code if option else 0
+    config = with_workspace_folder(config)
     if option == "--background":
         return detach(config, is_first)
     Comrade(config, is_first).run(proclaim)

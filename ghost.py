@@ -35,6 +35,7 @@ from commands.port import usage
 from commands.port.wording import counted
 from node.config import node_settings
 from node.config.homes import is_same_place, place_of
+from node.config.workspace_folder import with_workspace_folder
 from node.errors import Misuse
 from node.futures import spawn
 from node.links import beacons
@@ -303,7 +304,7 @@ def main(args: Sequence[str]) -> int:
         named = [wanted] if node_settings.is_unicast(wanted) else config.peers
         try:
             getting_cookie.prepare_ghost(config, named)
-            Ghost(config, wanted).run()
+            Ghost(with_workspace_folder(config), wanted).run()
             return 0
         except KeyboardInterrupt:  # Only the question for the code raises it.
             return 0

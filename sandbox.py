@@ -133,9 +133,14 @@ class Sandbox:
             loop, environ, executor.offer, store.path, bash
         )
         self.disks = DiskWatch(
-            loop, config.directory, self._folder, store, self._on_trouble
+            loop,
+            config.directory,
+            config.workspaces,
+            self._folder,
+            store,
+            self._on_trouble,
         )
-        self._storage_guard = StorageGuard(loop, config.directory)
+        self._storage_guard = StorageGuard(loop, config.workspaces)
         self._judge = Judge(
             loop,
             executor.killed,

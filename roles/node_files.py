@@ -57,6 +57,7 @@ class NodeFiles:
         notes = os.path.join(config.home, "runs")
         contents = owner.store.contents
         self.runs = RunFiles(loop, config.directory, notes, contents, self._open_way)
+        self.runs.workspaces = config.workspaces
         self._deliveries: ResultDeliveries | None = None
         streams.handlers[Service.DELIVER] = self._on_deliver
         self._offer = offer

@@ -91,6 +91,7 @@ class Settings(NamedTuple):
 
     program: str  # the folder of the scripts
     directory: str  # the working directory
+    workspaces: str  # the same, unless workspace_folder.py has chosen another
     hostname: str  # one word
     user_home: str  # '' if this user has none
     former_homes: tuple[str, ...]  # default state directories of an earlier release
@@ -145,6 +146,7 @@ def read_settings(
         copy_limit=read("COPY_LIMIT", _number(1, SIZE_BYTES_MAX)),
         program=os.path.abspath(program),
         directory=directory,
+        workspaces=directory,
         hostname=hostname,
         user_home=user_home,
         former_homes=() if home else homes.former_homes(user_home, hostname, role),

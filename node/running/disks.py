@@ -60,12 +60,14 @@ def describe(error: BaseException | str) -> str:
 class DiskWatch:
     """Knows whether tasks can run here, and how much room there is.
 
-    `on_trouble` is called with the reason when that changes; "" means all is well.
+    `directory` is the working directory, and `work` is where tasks write. `on_trouble`
+    is called with the reason when that changes; "" means all is well.
     """
 
     def __init__(
         self,
         loop: Loop,
+        directory: str,
         work: str,
         state: str,
         store: Evictor,
@@ -78,6 +80,7 @@ class DiskWatch:
         self._printed_bytes = 0  # since the last inspection began
         self._loop = loop
         self._on_trouble = on_trouble
+        self._directory = directory
         self._work = work
         self._state = state
         self._store = store
@@ -195,7 +198,7 @@ class DiskWatch:
 
     def _inspect(self) -> Inspection:
         """In a thread: try both disks. Raise OSError if tasks cannot use one."""
-        os.chdir(self._work)  # It may have been replaced.
+        os.chdir(self._directory)  # It may have been replaced.
         self._store.make_room(FREE_BYTES, FETCHED_S)  # so that a full node recovers
         self.check_room()
         for directory in (self._work, self._state):
@@ -214,8 +217,8 @@ class DiskWatch:
         if clock() >= self._counted_at + AGAIN_S:  # Counting scans the whole queue.
             reclaimable = self._store.reclaimable_bytes(self._work)
             self._counted_at = clock()
-        free_disk = free_bytes(".") + reclaimable
+        free_disk = free_bytes(self._work) + reclaimable
         oom_kills = resources.oom_kills()
-        is_shared = os.stat(".").st_dev == os.stat(self._state).st_dev
+        is_shared = os.stat(self._work).st_dev == os.stat(self._state).st_dev
         state = None if is_shared else free_bytes(self._state)
         return Inspection(free_memory, free_disk, reclaimable, oom_kills, memory, state)

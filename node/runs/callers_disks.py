@@ -137,7 +137,7 @@ class CallersDisks:
             path = self._hold.path_to(disk)
             if disk.use == WRITTEN and is_full(path):
                 raise DiskAway(disk, FULL)
-            if os.stat(path).st_dev != os.stat(self._files.directory).st_dev:
+            if os.stat(path).st_dev != os.stat(self._files.workspaces).st_dev:
                 self._room[disk] = Extremes(0)
         self._set_aside(0, 1)
 

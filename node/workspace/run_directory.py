@@ -270,7 +270,7 @@ class RunDirectory:
     def capture_at(self, top: str) -> ResultCapture:
         """Return a ResultCapture for the results in a folder."""
         capture = ResultCapture(self.files.contents, top, self.files.notes)
-        capture.lasting = self.files.directory
+        capture.lasting = self.files.workspaces
         capture.is_whole = not self.has_interims
         return capture
 

@@ -34,6 +34,7 @@ class RunFiles:
     ) -> None:
         self.loop = loop
         self.directory = directory
+        self.workspaces = directory  # The role may choose another folder.
         self.notes = notes
         self.contents = contents
         self._open_way = open_way
@@ -56,7 +57,7 @@ class RunFiles:
 
     def folder_of(self, name: str) -> str:
         """Return the folder for a workspace. It is among a user's files, so hidden."""
-        return os.path.join(self.directory, "." + name)
+        return os.path.join(self.workspaces, "." + name)
 
     def has_file(self, name: str) -> bool:
         """In a thread: decide the condition worker:has_file."""

@@ -4,6 +4,7 @@ It is started by `bash leoronic` and called through leoronic_utilities in a real
 test_tasks_on_one_node.py covers how it runs tasks.
 """
 
+import errno
 import os
 import pty
 import re
@@ -18,6 +19,8 @@ from pathlib import Path
 
 import pytest
 
+from node.config.node_settings import read_settings
+from node.config.workspace_folder import with_workspace_folder
 from tests.support import requires
 from tests.support.clusters import nodes
 from tests.support.clusters.nodes import Member, await_text, of_user
@@ -285,6 +288,40 @@ def test_it_runs_as_any_user_from_a_folder_that_is_read_only():
         assert sorted(os.listdir(str(node.program))) == listed
     finally:
         node.close()
+
+
+@pytest.mark.slow
+@needs_root
+def test_a_map_runs_on_a_node_that_was_started_where_it_cannot_write():
+    prefix = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
+    node = of_user(65534, prefix)
+    try:
+        (node.directory / "a").write_text("text")
+        node.directory.chmod(0o555)
+        node.start()
+        assert "/leoronic-work" in node.printed()
+        assert node.run("pwd") == bytes(node.directory) + b"\n"
+        code, out, err = node.sh("leoronic_map 'wc -c <{}' -- a", cwd=node.directory)
+        assert (code, out) == (0, b"4\n"), err
+        code, _, err = node.sh("leoronic_map 'cp {} b' -- a", cwd=node.directory)
+        assert code == 1 and b"b: Permission denied" in err, err
+    finally:
+        node.close()
+
+
+def test_a_server_that_refuses_writes_counts_as_not_writable(tmp_path, monkeypatch):
+    """The modes of an SMB share say that the user may write."""
+
+    def mkdir(path, *mode, real=os.mkdir):
+        if path.startswith("/dev/shm/"):
+            raise PermissionError(errno.EACCES, "Permission denied")
+        real(path, *mode)
+
+    monkeypatch.chdir("/dev/shm")
+    config = read_settings({"HOME": str(tmp_path)}, "")
+    assert with_workspace_folder(config).workspaces == "/dev/shm"
+    monkeypatch.setattr(os, "mkdir", mkdir)
+    assert with_workspace_folder(config).workspaces == f"{tmp_path}/leoronic-work"
 
 
 @pytest.mark.slow

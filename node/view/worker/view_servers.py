@@ -32,9 +32,11 @@ class ViewServers:
         self._config = config
         self._started: list[ViewProcess] = []
         self._is_stopped = False
-        # The trial needs the working directory's file system. Users and their tasks
-        # read that directory, so the state directory is the better place.
-        self.tries_in_directory = not _on_one_file_system(config.home, config.directory)
+        # The trial needs the workspaces' file system. Users and their tasks read
+        # that directory, so the state directory is the better place.
+        self.tries_in_directory = not _on_one_file_system(
+            config.home, config.workspaces
+        )
 
     def start(
         self,
@@ -62,7 +64,7 @@ class ViewServers:
 
     async def _trial(self) -> str:
         config = self._config
-        place = config.directory if self.tries_in_directory else f"{config.home}/views"
+        place = config.workspaces if self.tries_in_directory else f"{config.home}/views"
         scratch = f"{place}/.leoronic-trial-{os.urandom(4).hex()}"
         try:
             for name in ("views", "views/stage"):  # where every server mounts

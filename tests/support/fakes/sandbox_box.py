@@ -46,6 +46,7 @@ class Box(Told):
         self.shown_name = lambda: "me@here"
         self.loop = Loop(lambda: None, self.logged.append)
         facts = dict(home=str(self.home), directory=str(self.work), nice=0, memory=None)
+        facts.update(workspaces=str(self.work))
         facts.update(program=str(CHECKOUT))
         facts = SimpleNamespace(**{**facts, **more})
         files = SimpleNamespace(path=lambda digest: str(self.store / digest))
