@@ -31,7 +31,7 @@ EMULATORS = {
     "armhf": "qemu-system-arm -machine virt,highmem=off -cpu cortex-a7",
 }
 ADDRESS, UID = netlab.NET + "12", 1600
-ADDRESSES = {"old2": ADDRESS, "laptop": netlab.NET + "13"}
+ADDRESSES = {"old2": ADDRESS, "laptop": netlab.NET + "13", "nas": netlab.NET + "14"}
 BOOT_S = 600
 FULL_SPEED = 2.0  # cores of this host; the emulator has further threads
 # Besides naming the disk and the card, these only make the emulation faster.
@@ -271,10 +271,10 @@ def old_computer(system):
 
 
 @contextmanager
-def two_emulated(laptop_system, system):
-    """The same with an emulated laptop."""
-    machines = (EmulatedLaptop, laptop_system), (OldComputer, system)
-    with emulated(*machines) as (terminal, laptop, old2):
+def two_emulated(laptop_system, system, *more):
+    """The same with an emulated laptop, and any further pairs for `emulated`."""
+    machines = (EmulatedLaptop, laptop_system), (OldComputer, system), *more
+    with emulated(*machines) as (terminal, laptop, *others):
         terminal.stop()
         laptop.check("mkdir work; cd work; bash ../leoronic/leoronic --background")
-        yield laptop, old2
+        yield (laptop, *others)
