@@ -102,11 +102,11 @@ def parse_request(data: bytes) -> KernelRequest:
     return KernelRequest(opcode, unique, node, thread, text, *numbers)
 
 
-def reply(unique: int, result: bytes | int) -> bytes:
-    """Return the answer to a request: bytes, or an error number."""
+def reply(unique: int, result: bytes | int) -> list[bytes]:
+    """Return the parts of the answer to a request: bytes, or an error number."""
     if isinstance(result, int):
-        return REPLY_HEADER.pack(REPLY_HEADER.size, -result, unique)
-    return REPLY_HEADER.pack(REPLY_HEADER.size + len(result), 0, unique) + result
+        return [REPLY_HEADER.pack(REPLY_HEADER.size, -result, unique)]
+    return [REPLY_HEADER.pack(REPLY_HEADER.size + len(result), 0, unique), result]
 
 
 def greeting(request: KernelRequest, ahead_bytes: int) -> bytes:

@@ -5,7 +5,8 @@
 
 A row is a job of real_inputs.py, its number of tasks, and perhaps one of LANS. The ways
 are `alone`, `parallel`, `cold` and `warm`: a second job, with other inputs. The way
-`leaving` has --notify, and ends when the laptop may be switched off.
+`leaving` has --notify, and ends when the laptop may be switched off. The nodes read
+inputs as on the kernels of Debian 12 and 13; `newer` is `cold` as on Linux 6.16.
 
 This needs root. The machines are those of builds.py. The other tool's machines have the
 laptop's programs, and Leoronic's have only Python and empty caches. Every task does
@@ -74,9 +75,10 @@ LANS = {
 }
 
 
-def cluster(machines, system):
-    helpers = [machines.helper._replace(system=system)] * machines.helpers
-    return bare_lan(*helpers, first=machines.laptop, is_drained=False)
+def cluster(machines, system, has_old_kernel=True):
+    helper = machines.helper._replace(system=system, has_old_kernel=has_old_kernel)
+    laptop = machines.laptop._replace(has_old_kernel=has_old_kernel)
+    return bare_lan(*[helper] * machines.helpers, first=laptop, is_drained=False)
 
 
 @contextmanager
@@ -155,9 +157,12 @@ def measure_map(ways, name, count, lan_name=""):
             }
             for way in sorted(ways & set(commands)):
                 results.add(measure_way(lan, way, job, numbers, commands[way]))
+    command = f"leoronic_map {shlex.quote(job.line)} -- VALUES"
+    if "newer" in ways:
+        with cluster(machines, BARE, has_old_kernel=False) as lan:
+            results.add(measure_way(lan, "newer", job, numbers, command))
     if ways & {"cold", "warm"}:
         with cluster(machines, BARE) as lan:
-            command = f"leoronic_map {shlex.quote(job.line)} -- VALUES"
             results.add(measure_way(lan, "cold", job, numbers, command))
             if "warm" in ways:
                 others = [number + len(numbers) for number in numbers]

@@ -17,7 +17,6 @@ from itertools import count, islice, takewhile
 from typing import Callable, Collection, Iterable, Iterator, Mapping, NoReturn, Sequence
 
 from leoronic.inputs.credentials import is_at_or_below
-from leoronic.inputs.file_status import is_undisturbed
 from node.contents.seen_bytes import SeenBytes
 from node.contents.unsent_versions import served_version
 from node.packed_json import OverLimit
@@ -46,6 +45,7 @@ from node.view.packs.footprint import (
 )
 from node.view.packs.pack_file import PackedPages, split
 from node.view.server import local_programs
+from node.view.server.open_files import OpenFiles
 from node.view.trace_file import TraceFile
 from node.view.view_frames import Head
 from records.checks import sequence, string
@@ -90,6 +90,7 @@ class MirrorSource:
         self.has_label = True  # Otherwise nothing can resume it, so no read is noted.
         self.trace: TraceFile | None = None
         self.packs = PackedPages()
+        self.files = OpenFiles()
         self.is_foreseen = False  # The packs are from a view, and need no refining.
 
 
@@ -417,11 +418,10 @@ class Mirror:
         if path in self.lent:
             # It may have been evicted since, if this task is not one that was sent it.
             stored, start = self.lent[path]
-            with suppress(OSError), open(stored, "rb", 0) as file:
-                data = os.pread(file.fileno(), end - offset, start + offset)
-                if len(data) == end - offset:
-                    self._served[path].is_complete = False
-                    return data
+            data = self.source.files.read(stored, start + offset, end - offset)
+            if data:
+                self._served[path].is_complete = False
+                return data
         row = self._salted(path, self._successors.get(path, row))
         if self._needs_approval(path, row):
             self._ask_first(path, row)
@@ -431,7 +431,7 @@ class Mirror:
         if not data:
             data = self._read_pages(path, row, offset, end)
         self._note_read(path, row)
-        if self.source.scope.is_data(path):
+        if path in self.inputs or self.source.scope.is_data(path):
             self._served[path].add(offset, data)
             if path in self.inputs:
                 self._served_bytes[path] += len(data)
@@ -570,13 +570,7 @@ class Mirror:
     def _read_directly(self, path: str, row: FileRow, offset: int, end: int) -> bytes:
         if is_in_place(self.inputs.get(path, "")) and not self.source.is_at_home:
             return b""  # The caller has to note what is read.
-        try:
-            with open(path, "rb", 0) as file:
-                data = os.pread(file.fileno(), end - offset, offset)
-                status = os.fstat(file.fileno())
-        except OSError:
-            return b""
-        return data if is_undisturbed(row.stamp, status) else b""
+        return self.source.files.read(path, offset, end - offset, row.stamp)
 
     def _chunk(self, path: str, row: FileRow, number: int) -> bytes:
         name = f"{entries.version_key(path, row)}.{number}"

@@ -241,32 +241,34 @@ class MountedTrees:
         del self._waiting[unique]
         self._failing.pop(unique, None)
         with suppress(FileNotFoundError):  # The kernel has given it up.
-            os.write(self.fd, fuse.reply(unique, result))
+            os.writev(self.fd, fuse.reply(unique, result))
 
     def _answer(self, request: KernelRequest) -> bytes | int:
+        inode = self._inodes.get(request.node)
+        if inode is not None:
+            return self._answer_about(inode, request)
         if request.opcode == Opcode.INIT:
             return fuse.greeting(request, self._ahead_bytes)
         if request.opcode == Opcode.STATFS:
             return fuse.disk_status()
         if request.node == fuse.ROOT_NODE:
             return self._answer_at_root(request)
-        if request.node not in self._inodes:
-            return errno.ESTALE
-        return self._answer_about(self._inodes[request.node], request)
+        return errno.ESTALE
 
     def _answer_about(self, inode: Inode, request: KernelRequest) -> bytes | int:
+        if request.opcode == Opcode.READ:
+            return _read(inode, request.first, request.second)
         tree, path, row, callers = inode
+        if request.opcode == Opcode.STATFS:
+            return fuse.disk_status()
         if request.opcode == Opcode.LOOKUP:
             return self._look_up(tree, places.child_of(path, request.name))
         if request.opcode == Opcode.GETATTR:
             return fuse.status(row, self._owner_of(inode))
         if request.opcode == Opcode.READLINK:
             return os.fsencode(row.target)
-        is_set_id = privileged.is_set_id(row.mode)
         if request.opcode == Opcode.OPEN:
-            return self._open(request.node, inode, is_set_id)
-        if request.opcode == Opcode.READ:
-            return _read(inode, request.first, request.second, is_set_id)
+            return self._open(request.node, inode, privileged.is_set_id(row.mode))
         if request.opcode == Opcode.READDIR:
             rows = tree.mirror.names(path)[request.first : request.first + NAMES_MAX]
             shown = [
@@ -331,9 +333,9 @@ class MountedTrees:
         return row.as_link() if row.target and not tree.follows(path) else row
 
 
-def _read(inode: Inode, offset: int, size: int, is_set_id: bool) -> bytes:
+def _read(inode: Inode, offset: int, size: int) -> bytes:
     tree, path, row, callers = inode
-    if is_set_id and tree.refuses_set_id and not row.is_mine:
+    if tree.refuses_set_id and not row.is_mine and privileged.is_set_id(row.mode):
         raise Denied(SET_ID, path)
     data = tree.mirror.read(path, callers, offset, size)
     if tree.native_code and not offset:

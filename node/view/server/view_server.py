@@ -37,6 +37,7 @@ from node.view.packs.pack_file import PackedPages
 from node.view.server.mirror import Mirror, MirrorSource, OnAnswer
 from node.view.server.mount_plan import MountPlan, MountPlanner, NodeFolders
 from node.view.server.mounted_trees import MountedTrees, ShownTree
+from node.view.server.open_files import OpenFiles
 from node.view.server.tracing import Coverage, TraceGaps, Tracing
 from node.view.trace_file import TraceFile
 from node.view.view_frames import Head, framed, take_messages
@@ -187,6 +188,7 @@ class ViewServer:
         self._programs = MountedTrees(f"{stage}/programs", window, self._on_denied)
         self._mounts = (self._data, self._programs)
         self._packs = PackedPages()
+        self._files = OpenFiles()
         self._jobs: dict[str, ViewJob] = {}  # the most recent last
         self._requests: dict[int, OnAnswer] = {}
         self._numbers = count()
@@ -197,10 +199,8 @@ class ViewServer:
     def run(self) -> None:
         """Serve until the node closes the socket."""
         self._cache.trim()
-        fds = self._data.fd, self._programs.fd, self._node.fileno()
         while True:
-            needs_looks = self._data.needs_looks or self._programs.needs_looks
-            ready = select.select(fds, (), (), LOOK_S if needs_looks else None)[0]
+            ready = self._await_input()
             for trees in self._mounts:
                 if trees.fd in ready:
                     trees.serve()
@@ -218,6 +218,16 @@ class ViewServer:
             if self._unsent:
                 self._node.sendall(self._unsent)
                 self._unsent.clear()
+
+    def _await_input(self) -> list[int]:
+        """Return the descriptors that are readable; none if a look is due."""
+        fds = self._data.fd, self._programs.fd, self._node.fileno()
+        needs_looks = self._data.needs_looks or self._programs.needs_looks
+        timeout = LOOK_S if needs_looks or self._files.has_any else None
+        ready = select.select(fds, (), (), timeout)[0]
+        if not ready or self._node.fileno() in ready:  # A run may have ended.
+            self._files.close()
+        return ready
 
     def _send(self, event: ServerEvent) -> None:
         self._unsent += framed(event)
@@ -434,6 +444,7 @@ class ViewServer:
 
         job.mirrors.append(mirror)
         job.source.packs = self._packs
+        job.source.files = self._files
         has_programs = any(each.startswith(top + "/") for each in scope.prefixes)
         trees = self._programs if is_full and has_programs else self._data
         shown = ShownTree(mirror, top, follows, False, request["native_code"])
