@@ -5,7 +5,7 @@ node/view/worker/lending.py says what a lent input is.
 The server examines a user's file after each read. A layer that refers to the file does
 not, so a run at home counts only if nothing has happened to it from start to end, or if
 its checksum shows that it has not been edited (home_checksums.py). The server takes
-checksums too, so a file of which it is the first reader is not read a second time.
+checksums too, so a large file of which it is the first reader is not read again.
 
 Everything here may block, so it runs in the thread of the run's slot.
 """
@@ -101,7 +101,8 @@ class LentInputs:
             if not is_as_written(f"{shown}/{path}", entry.size, entry.time_ns):
                 self._job.hides_inputs = True
                 raise OSError(f"its view lacks {path}, so it gets a copy")
-        unread = (e for e in found if self._references[e.path].seen == "")
+        large = (e for e in found if e.size >= lending.DIRECT_BYTES_MIN)
+        unread = (e for e in large if self._references[e.path].seen == "")
         self._served = {entry.path for entry in unread if entry not in self._direct}
         others = self._sampled | self._served
         self._checksums.start([e.digest for e in found if e.path not in others])
