@@ -123,6 +123,8 @@ def measure_way(lan, way, job, numbers, command):
     runs = shares.queued_runs() if laptop.is_up() else timed_runs(output)
     print(f"  {way}: {shares.speed(runs):.2f}, in {shares.seconds:.1f} s")
     print(*("    " + line for line in shares.lines(runs)), sep="\n", flush=True)
+    if laptop.is_up() and len({run.machine for run in runs}) < len(lan.all):
+        print(*(machine.told()[-2000:] for machine in lan.all), sep="\n", flush=True)
     results = laptop.check("cksum *.out", folder)
     sums = {line.split()[0] for line in results.splitlines()}
     assert len(sums) == len(runs) == len(numbers), "results are missing or equal"

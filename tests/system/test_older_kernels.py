@@ -1,6 +1,7 @@
 """Before Linux 6.16, the view's server reads large files in place, and checks them."""
 
 import os
+from glob import glob
 from pathlib import Path
 
 import pytest
@@ -86,6 +87,6 @@ def test_no_file_stays_open_after_a_task_has_read_a_part(caller):
         library(disk.point, "a", DIRECT_BYTES)
         disk.give_to_user()
         caller.check("leoronic_map --no-copy 'head -c 9 {}' -- a", disk.point)
-        (server,) = children_of(caller.node.pid, b"node.view.server.view_server")
-        files = [os.readlink(fd) for fd in Path(f"/proc/{server}/fd").iterdir()]
-        assert str(disk.point / "a") not in files
+        servers = children_of(caller.node.pid, b"node.view.server.view_server")
+        fds = [fd for pid in servers for fd in glob(f"/proc/{pid}/fd/*")]
+        assert fds and str(disk.point / "a") not in map(os.path.realpath, fds)
