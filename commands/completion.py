@@ -17,7 +17,7 @@ from commands.port import usage
 from commands.port.call import Call
 from commands.port.usage import PREFIX
 from commands.verbs import ALIASES, NAMES, VERBS, load_late
-from leoronic.task_options import options_of
+from leoronic.shared.task_options import options_of
 from records.compat import NamedTuple
 from records.record import State
 

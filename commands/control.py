@@ -40,7 +40,7 @@ from commands.port.connection import Connection
 from commands.port.errors import NoComrade, Unreachable, UsageError
 from commands.port.role import Role
 from commands.port.wording import quoted
-from leoronic.inputs.tree import view_root
+from leoronic.shared.tree import view_root
 from node.futures import NEVER, LoopFuture, spawn
 from node.links.services import Service
 from node.links.streams import UNREACHABLE, Stream

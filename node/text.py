@@ -9,18 +9,18 @@ The decoder itself is in the Python package, which needs it for .leoronicignore.
 
 from __future__ import annotations
 
-from leoronic.inputs.decoding import (
+from leoronic.shared.decoding import (
     BYTE_ORDER_MARKS,
     FORMATS,
     ignore_warning,
     wide_encoding,
     without_marks,
 )
-from leoronic.inputs.decoding import SAMPLE_BYTES as SAMPLE_BYTES
-from leoronic.inputs.decoding import TextError as TextError
-from leoronic.inputs.decoding import Warn as Warn
-from leoronic.inputs.decoding import decode as decode
-from leoronic.inputs.decoding import split_lines as split_lines
+from leoronic.shared.decoding import SAMPLE_BYTES as SAMPLE_BYTES
+from leoronic.shared.decoding import TextError as TextError
+from leoronic.shared.decoding import Warn as Warn
+from leoronic.shared.decoding import decode as decode
+from leoronic.shared.decoding import split_lines as split_lines
 
 COLOUR_CODE = "\x1b["
 

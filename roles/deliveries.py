@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Callable, Sequence
 from cluster.contents.due_results import Delivery
 from commands.inputs.recipe import input_names
 from commands.inputs.version_sweeps import VersionSweeps
-from leoronic.inputs.tree import view_root
+from leoronic.shared.tree import view_root
 from node.config.node_settings import Settings
 from node.contents.delivery_notes import DELIVERED, split_report
 from node.contents.protected import Protected

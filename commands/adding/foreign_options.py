@@ -14,7 +14,7 @@ from commands.port.other_tools import (
     find_counterpart,
 )
 from commands.port.wording import quoted
-from leoronic.task_options import TaskOption
+from leoronic.shared.task_options import TaskOption
 
 
 def advice_on_options(verb: str, args: Sequence[str]) -> list[str]:

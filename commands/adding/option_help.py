@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Callable, Iterator, TypeVar
 
-from leoronic.task_options import SEVEN_FIELDS, options_of
+from leoronic.shared.task_options import SEVEN_FIELDS, options_of
 
 MARKER = re.compile(r"^( *)OPTIONS$", re.MULTILINE)
 

@@ -8,7 +8,7 @@ from getopt import GetoptError, getopt
 from typing import Sequence, Tuple
 
 from commands.port.errors import invalid_argument, parse_argument, parse_seconds
-from leoronic.task_options import (
+from leoronic.shared.task_options import (
     TASK_OPTIONS,
     Duration,
     Integer,

@@ -14,7 +14,7 @@ from commands.following.lookup import title
 from commands.following.task_list import TaskList
 from commands.port.call import Call
 from commands.port.wording import counted, lacking, listed
-from leoronic.inputs.credentials import has_known_name
+from leoronic.shared.credentials import has_known_name
 from records.ended import CauseKind, classify
 from records.record import Evidence, Record, State, evidence_in
 from records.submitter import Submitter

@@ -33,9 +33,9 @@ from commands.inputs.surveying import ROWS_TRIED, survey_of
 from commands.port.remote_work import Json, SiteUnreachable, WorkSite
 from commands.port.wording import quoted
 from commands.software.survey import Shell
-from leoronic.inputs.file_choice import Omission, Reason
-from leoronic.inputs.file_status import is_touched_since
-from leoronic.inputs.tree import Outside, Tree, view_root
+from leoronic.shared.file_choice import Omission, Reason
+from leoronic.shared.file_status import is_touched_since
+from leoronic.shared.tree import Outside, Tree, view_root
 from node.software.probing import find_program
 from node.workspace.snapshot import Inputs
 from records.compat import NamedTuple

@@ -15,7 +15,7 @@ from commands.inputs.job_disks import disks_of_job
 from commands.inputs.nested_calls import inherited
 from commands.port.remote_work import Json, WorkSite
 from commands.software.survey import Survey, keep_profile
-from leoronic.inputs.tree import Tree, as_task_sees, view_root
+from leoronic.shared.tree import Tree, as_task_sees, view_root
 from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.indexing import Claims, make_index
 from node.view.directory_index import pack_index

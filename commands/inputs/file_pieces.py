@@ -19,8 +19,8 @@ from commands.port.call import Call
 from commands.port.errors import UsageError
 from commands.port.remote_work import Json, Replies, WorkSite
 from commands.port.wording import amount, quoted
-from leoronic.inputs.file_status import Likeness, compare, may_have_grown, stamp_of
-from leoronic.inputs.tree import real_path
+from leoronic.shared.file_status import Likeness, compare, may_have_grown, stamp_of
+from leoronic.shared.tree import real_path
 from node.contents.references import Reference
 from node.contents.seen_bytes import SeenBytes
 from node.workspace.inputs_in_place import (

@@ -34,14 +34,14 @@ from commands.port.remote_work import WorkSite
 from commands.port.wording import quoted
 from commands.software import code_variables
 from commands.software.survey import Shell
-from leoronic.inputs.file_choice import FileChoice, Reason
-from leoronic.inputs.privacy import (
+from leoronic.shared.file_choice import FileChoice, Reason
+from leoronic.shared.privacy import (
     Consent,
     PrivacyFilter,
     credentials_around,
     is_private_umask,
 )
-from leoronic.inputs.tree import Outside, Tree, view_root
+from leoronic.shared.tree import Outside, Tree, view_root
 from node.software.job_setting import OF_ONE_MACHINE
 from node.view.caller.indexing import Claims
 from node.workspace.snapshot import Snapshot

@@ -19,7 +19,7 @@ from commands.port.call import Call
 from commands.port.errors import CommandError
 from commands.port.wording import listed, quoted
 from commands.software.survey import Shell, installed_programs
-from leoronic.inputs.file_choice import Reason
+from leoronic.shared.file_choice import Reason
 from node.links.services import Service
 from node.running.environment import not_found_in
 from records.record import Record

@@ -9,7 +9,7 @@ from commands.inputs.copy_plan import Copying, CopyPlan
 from commands.inputs.outside_versions import SpelledPaths
 from commands.port.remote_work import Json
 from commands.software.survey import Shell
-from leoronic.inputs.file_choice import Omission, Reason
+from leoronic.shared.file_choice import Omission, Reason
 from node.software.job_setting import OF_ONE_MACHINE
 from node.workspace.snapshot import Inputs
 from records.compat import NamedTuple

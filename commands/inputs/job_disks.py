@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Iterable
 
 from commands.port.remote_work import Json, WorkSite
-from leoronic.inputs.tree import Tree, view_root
+from leoronic.shared.tree import Tree, view_root
 from node.contents.disk_presence import disk_of, fault_of, in_place_of, is_full
 from node.kernel.mounts import mount_table
 from node.view import places

@@ -23,8 +23,8 @@ from commands.inputs.outside_versions import SpelledPaths
 from commands.inputs.portions import portions_of, with_disks
 from commands.inputs.surveying import survey_of
 from commands.port.remote_work import Json, WorkSite
-from leoronic.inputs.file_status import stamp_of
-from leoronic.inputs.tree import Tree
+from leoronic.shared.file_status import stamp_of
+from leoronic.shared.tree import Tree
 from node.contents.manifest import link_version
 from node.contents.sqlite_files import LOGS, logs_beside
 from node.workspace.inputs_in_place import name_in_place

@@ -16,7 +16,7 @@ from typing import IO, Iterator
 
 from commands.inputs import own_logs
 from commands.port.remote_work import WorkSite
-from leoronic.inputs.file_status import signature
+from leoronic.shared.file_status import signature
 from node.terminal import MESSAGE_MARK
 
 BLOCK_BYTES = 1 << 20  # A longer line is compared in parts.

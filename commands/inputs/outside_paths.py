@@ -20,7 +20,7 @@ from commands.bash.mentions import Extent, Mention
 from commands.software.catalog import is_inside
 from commands.software.code_variables import is_program, is_shell_code
 from commands.software.searches import once_per_text
-from leoronic.inputs.tree import Tree
+from leoronic.shared.tree import Tree
 from node.contents import git_links
 from node.software import likeness
 from node.view import places

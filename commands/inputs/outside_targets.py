@@ -10,7 +10,7 @@ from typing import Callable, Container, Iterable, Iterator, Optional, Sequence, 
 
 from commands.bash.mentions import Extent, Mention
 from commands.inputs.outside_paths import PATH_CHARS_MAX
-from leoronic.inputs.tree import real_path
+from leoronic.shared.tree import real_path
 from node.delivery.journal import journal_of
 from node.view import places
 from records.compat import NamedTuple

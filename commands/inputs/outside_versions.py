@@ -24,8 +24,8 @@ from commands.bash.mentions import Extent, Mention
 from commands.inputs import outside_paths
 from commands.port.remote_work import Json, WorkSite
 from commands.software import code_variables
-from leoronic.inputs import file_status
-from leoronic.inputs.tree import TRANSIENT, Tree
+from leoronic.shared import file_status
+from leoronic.shared.tree import TRANSIENT, Tree
 from node.software import probing
 from node.view import entries, places
 from node.view.caller.added_names import AddedNames, NamesByFolder

@@ -8,7 +8,7 @@ from typing import Iterable, Iterator, Mapping, Sequence
 from commands.inputs.copy_plan import CopyPlan
 from commands.inputs.input_request import UNSENDABLE, ChosenInputs, InputPart
 from commands.port.wording import amount, counted, listed
-from leoronic.inputs.file_choice import Omission, Reason
+from leoronic.shared.file_choice import Omission, Reason
 from node.terminal import printable
 from node.view.places import is_nodes
 from records.ways import Way

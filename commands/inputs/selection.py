@@ -7,7 +7,7 @@
    opens files that the command line never mentions.
 5. Whatever --send names, without limits.
 
-All of it passes the filter of leoronic/inputs/privacy.py.
+All of it passes the filter of leoronic/shared/privacy.py.
 Anything that exists here, could matter, and is not sent becomes an `Omission`.
 """
 
@@ -24,10 +24,10 @@ from typing import Collection, Iterable
 
 from commands.bash import known_programs
 from commands.bash.mentions import Extent, Mention, fragments
-from leoronic.inputs.file_choice import FileChoice, Reason
-from leoronic.inputs.privacy import PrivacyFilter
-from leoronic.inputs.small_files import add_small_files
-from leoronic.inputs.tree import SHELL_OPTIONS, Location, Outside, Tree, join
+from leoronic.shared.file_choice import FileChoice, Reason
+from leoronic.shared.privacy import PrivacyFilter
+from leoronic.shared.small_files import add_small_files
+from leoronic.shared.tree import SHELL_OPTIONS, Location, Outside, Tree, join
 from node.contents.manifest import Reach, parents
 
 MIB = 1 << 20

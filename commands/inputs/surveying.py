@@ -15,9 +15,9 @@ from commands.port.remote_work import WorkSite
 from commands.software import code_variables
 from commands.software.searches import once_per_text
 from commands.software.survey import Shell, Survey, Surveyor
-from leoronic.inputs.file_choice import Reason
-from leoronic.inputs.file_status import has_exact_times
-from leoronic.inputs.tree import Tree
+from leoronic.shared.file_choice import Reason
+from leoronic.shared.file_status import has_exact_times
+from leoronic.shared.tree import Tree
 from node.software.probing import ENVIRONMENT_MARKS
 from node.view.caller.indexing import VIEWLESS_ENTRIES_MAX
 

@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import Callable
 
 from commands.port.remote_work import Json, WorkSite
-from leoronic.inputs.file_status import stamp_of, was_placed_at
+from leoronic.shared.file_status import stamp_of, was_placed_at
 from node.contents.content_store import digest_of_all, pieces_of
 from node.contents.filesystem import status_of
 from node.delivery.journal import journal_of

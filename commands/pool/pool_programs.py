@@ -8,7 +8,7 @@ from contextlib import suppress
 from hashlib import sha256
 
 from commands.port.remote_work import WorkSite
-from leoronic.inputs.handover import LOADED, LoadedPrograms
+from leoronic.shared.handover import LOADED, LoadedPrograms
 from node.view.packs.guessing import ALL
 from node.view.packs.library import PackLibrary
 from node.view.packs.sampling import Sampler

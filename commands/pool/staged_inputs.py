@@ -1,6 +1,6 @@
 """The remote generator that stores the inputs of a Python pool's tasks.
 
-The pool has chosen them, and copied them at submit; see leoronic/inputs/handover.py.
+The pool has chosen them, and copied them at submit; see leoronic/shared/handover.py.
 Here they get the links of the real directory, and its index, as a command's inputs do.
 """
 
@@ -21,9 +21,9 @@ from commands.port.wording import quoted
 from commands.software import exported
 from commands.software.code_variables import Code
 from commands.software.survey import Shell, Survey, Surveyor
-from leoronic.inputs.handover import DESCRIPTION, FILES, PoolHandover
-from leoronic.inputs.privacy import Consent, PrivacyFilter, credentials_around
-from leoronic.inputs.tree import Outside, Tree, join, real_path
+from leoronic.shared.handover import DESCRIPTION, FILES, PoolHandover
+from leoronic.shared.privacy import Consent, PrivacyFilter, credentials_around
+from leoronic.shared.tree import Outside, Tree, join, real_path
 from node.contents import sqlite_files
 from node.view.caller.indexing import Claims
 from node.workspace.run_directory import POOL_COPIES

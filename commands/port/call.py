@@ -24,7 +24,7 @@ from commands.port.columns import cut, width_of
 from commands.port.errors import UsageError
 from commands.port.role import Role
 from commands.port.wording import quoted
-from leoronic.inputs.tree import view_root
+from leoronic.shared.tree import view_root
 from node.futures import NEVER, Event, LoopFuture, from_callback
 from node.terminal import printable
 

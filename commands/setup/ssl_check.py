@@ -30,7 +30,7 @@ from commands.machines.nodes import NodeRow
 from commands.port.errors import Refused
 from commands.setup import client
 from commands.setup.rollout import POLL_S, roll_out
-from leoronic import control
+from leoronic.shared import control
 from node import program
 from node.tls import openssl
 from node.update import UpdateError

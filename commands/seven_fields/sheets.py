@@ -12,7 +12,7 @@ from typing import Sequence
 from commands.adding import delimited, fields
 from commands.port.errors import UsageError
 from commands.port.wording import quoted
-from leoronic.task_options import options_of
+from leoronic.shared.task_options import options_of
 from node import text
 
 HEADER_CHARS_MAX = 1000

@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import Iterator, Mapping
 
 from commands.bash import compilers
-from leoronic.inputs.tree import Outside, Tree
+from leoronic.shared.tree import Outside, Tree
 from node.software import probing, profile, system
 from node.software.job_setting import OF_LOCALE
 from records.compat import NamedTuple

@@ -14,7 +14,7 @@ from typing import Iterable, Mapping, Sequence
 
 from commands.bash import compilers, known_programs
 from commands.software.searches import once_per_text
-from leoronic.inputs.tree import Tree
+from leoronic.shared.tree import Tree
 from node.running.environment import is_executable
 from node.software import probing
 from records.compat import NamedTuple

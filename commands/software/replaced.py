@@ -10,7 +10,7 @@ import os
 from contextlib import suppress
 
 from commands.port.remote_work import Json, WorkSite
-from leoronic.inputs.file_status import is_touched_since
+from leoronic.shared.file_status import is_touched_since
 from node.contents.filesystem import status_of
 from node.software import likeness, probing, profile
 from node.view.caller.fetch_notes import FetchNotes

@@ -20,7 +20,7 @@ from commands.software.called import BUILTINS, CalledPrograms
 from commands.software.code_variables import Code, is_program, paths_in
 from commands.software.native_flags import builds_for_processor
 from commands.software.standard_tools import is_standard
-from leoronic.inputs.tree import Outside, Tree
+from leoronic.shared.tree import Outside, Tree
 from node.contents.content_store import ContentStore, digest_of
 from node.software import likeness, probing, profile
 from node.software.job_setting import OF_ONE_MACHINE

@@ -23,7 +23,7 @@ from commands.submit.outside_changes import OutsideChanges
 from commands.submit.preparing import PreparedCall, fill, template_of
 from commands.submit.replaced_values import ReplacedValues
 from commands.submit.values import Values
-from leoronic.task_options import OUTCOME, TASK_OPTIONS
+from leoronic.shared.task_options import OUTCOME, TASK_OPTIONS
 from records.digests import is_in_place, unsalted
 from records.needs import LargeData, Needs, StartTime, Workspace
 from records.record import UNFINISHED, Record, State

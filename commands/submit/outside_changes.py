@@ -27,7 +27,7 @@ from commands.inputs.outside_versions import (
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.wording import listed
-from leoronic.inputs.file_status import TICK_S
+from leoronic.shared.file_status import TICK_S
 from records.record import LIVING, UNFINISHED, Detail, Record, State
 from records.targets import DirectWrite, Sharing
 from records.ways import Way, way_of

@@ -26,7 +26,7 @@ from commands.web.access import KEY_ROUTE, Access, HttpRefusal, HttpRequest, new
 from commands.web.result_cache import ResultCache, image_type
 from commands.web.uploads import Uploads, job_directory
 from commands.web.web import token_path
-from leoronic.control import ask
+from leoronic.shared.control import ask
 
 IDLE_S = 600.0  # An open page sends a request every few seconds.
 LINGER_S = 5.0  # for a refused client to finish sending

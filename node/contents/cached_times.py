@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 
-from leoronic.inputs.file_status import Stamp, has_size_and_time, hides_edits
+from leoronic.shared.file_status import Stamp, has_size_and_time, hides_edits
 from node.kernel import file_calls
 
 

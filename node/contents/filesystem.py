@@ -8,7 +8,7 @@ import stat
 import time
 from typing import BinaryIO, Generator
 
-from leoronic.inputs.file_status import has_stamp, stamp_of
+from leoronic.shared.file_status import has_stamp, stamp_of
 from node.disk import PIECE_BYTES
 
 PART_PREFIX = ".leoronic_part_"  # of a file that is still being written

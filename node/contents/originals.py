@@ -17,7 +17,7 @@ from contextlib import contextmanager, suppress
 from hashlib import sha256
 from typing import BinaryIO, Callable, Iterable, Iterator, Sequence
 
-from leoronic.inputs.file_status import hides_edits, is_undisturbed, stamp_of
+from leoronic.shared.file_status import hides_edits, is_undisturbed, stamp_of
 from node.contents.disk_presence import UNCONNECTED, NeededDisks
 from node.contents.reference_checks import LOOKS_MAX, TOUCHED, ReferenceChecks
 from node.contents.references import ManifestOutline, Reference, ReferenceTable

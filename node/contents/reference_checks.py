@@ -22,7 +22,7 @@ from functools import partial
 from hashlib import sha256
 from typing import BinaryIO, Callable
 
-from leoronic.inputs.file_status import (
+from leoronic.shared.file_status import (
     Likeness,
     Stamp,
     compare,

@@ -14,7 +14,7 @@ import threading
 from contextlib import contextmanager
 from typing import Iterable, Iterator, Sequence
 
-from leoronic.inputs.file_status import Stamp, stamp_of
+from leoronic.shared.file_status import Stamp, stamp_of
 from node.disk import discard, no_space
 from records.compat import NamedTuple
 from records.digests import is_in_place, unsalted

@@ -17,7 +17,7 @@ import time
 from contextlib import closing, contextmanager, suppress
 from typing import Iterator
 
-from leoronic.inputs.file_status import Signature, signature
+from leoronic.shared.file_status import Signature, signature
 from node.contents.filesystem import (
     CHANGED,
     create_private,

@@ -14,7 +14,7 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 
-from leoronic.inputs.file_status import (
+from leoronic.shared.file_status import (
     Likeness,
     Stamp,
     compare,

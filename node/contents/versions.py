@@ -15,7 +15,7 @@ import re
 import threading
 from contextlib import suppress
 
-from leoronic.inputs.file_status import signature
+from leoronic.shared.file_status import signature
 from node.contents.content_store import ContentStore, digest_of
 from records.compat import NamedTuple
 

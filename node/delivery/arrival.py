@@ -10,7 +10,7 @@ import stat
 import time
 from contextlib import suppress
 
-from leoronic.inputs.tree import as_task_sees
+from leoronic.shared.tree import as_task_sees
 from node.contents import confinement, permissions, sqlite_files
 from node.contents.confinement import is_inside
 from node.contents.delivery_notes import abridged

@@ -12,7 +12,7 @@ import re
 from contextlib import suppress
 from typing import Iterator
 
-from leoronic.inputs.file_status import is_written_since
+from leoronic.shared.file_status import is_written_since
 from node.delivery.arrival import Arrival
 from node.delivery.destination import has_entry
 from node.delivery.staging import StagedEntry

@@ -20,8 +20,8 @@ from enum import Enum
 from functools import partial
 from typing import Callable, Iterable, Iterator, Mapping, Sequence
 
-from leoronic.inputs.file_status import is_touched_since
-from leoronic.inputs.tree import real_path, view_root
+from leoronic.shared.file_status import is_touched_since
+from leoronic.shared.tree import real_path, view_root
 from node.contents.content_store import (
     FREE_BYTES,
     SMALL_OUTPUT_BYTES,

@@ -6,8 +6,8 @@ import os
 import stat
 from contextlib import suppress
 
-from leoronic.inputs.file_status import Likeness, compare_path, stamp_of
-from leoronic.inputs.tree import real_path
+from leoronic.shared.file_status import Likeness, compare_path, stamp_of
+from leoronic.shared.tree import real_path
 from node.contents import sqlite_files
 from node.contents.content_store import ContentStore, digest_of_all, pieces_of
 from node.contents.disk_presence import UNCONNECTED

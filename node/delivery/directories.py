@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import stat
 
-from leoronic.inputs.tree import real_path
+from leoronic.shared.tree import real_path
 from node.contents.filesystem import set_time, status_of
 from node.contents.manifest import (
     DIRECTORY_VERSION,

@@ -13,7 +13,7 @@ import os
 import stat
 from contextlib import suppress
 
-from leoronic.inputs.tree import real_path
+from leoronic.shared.tree import real_path
 from node.contents.manifest import Entry, Kind, Manifest
 from node.delivery.conflicts import Origin
 from node.delivery.copied_inputs import COPIES

@@ -21,7 +21,7 @@ from contextlib import suppress
 from enum import Enum
 from typing import Callable, Sequence, TypeVar, cast
 
-from leoronic.inputs import file_status
+from leoronic.shared import file_status
 from records.compat import NamedTuple
 
 JOURNAL_NAME = "delivered.db"

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from itertools import chain, count
 
-from leoronic.inputs.tree import real_path
+from leoronic.shared.tree import real_path
 from node.contents.delivery_notes import WROTE_OUTSIDE, abridged, listed
 from node.contents.manifest import Entry, Kind, Manifest, parents
 from node.contents.protected import Protected

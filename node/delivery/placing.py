@@ -27,8 +27,8 @@ from functools import partial
 from itertools import chain, takewhile
 from typing import Iterator, Sequence
 
-from leoronic.inputs.file_status import is_touched_since, signature
-from leoronic.inputs.tree import real_path
+from leoronic.shared.file_status import is_touched_since, signature
+from leoronic.shared.tree import real_path
 from node.contents import permissions, sqlite_files
 from node.contents.confinement import LINKS_RULE, has_no_exit, stays_inside
 from node.contents.delivery_notes import listed

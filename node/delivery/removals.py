@@ -20,8 +20,8 @@ import os
 import stat
 from contextlib import suppress
 
-from leoronic.inputs.file_status import signature
-from leoronic.inputs.tree import real_path
+from leoronic.shared.file_status import signature
+from leoronic.shared.tree import real_path
 from node.contents import confinement, sqlite_files
 from node.contents.filesystem import status_of
 from node.contents.manifest import Entry, Kind, Reach, parents

@@ -18,8 +18,8 @@ import stat
 from itertools import chain
 from typing import Callable, Iterable, Iterator
 
-from leoronic.inputs.file_status import is_written_since
-from leoronic.inputs.tree import real_path
+from leoronic.shared.file_status import is_written_since
+from leoronic.shared.tree import real_path
 from node.contents import git_index, git_links, repositories, sqlite_files
 from node.contents.filesystem import PART_PREFIX, status_of
 from node.contents.manifest import (

@@ -16,7 +16,7 @@ import threading
 from contextlib import suppress
 from typing import Collection, Iterable, Mapping
 
-from leoronic.inputs.file_status import has_size_and_time
+from leoronic.shared.file_status import has_size_and_time
 from node.contents.content_store import ContentStore
 from node.contents.manifest import BadManifest, Entry, Manifest, outline_of
 from node.contents.references import reference_to

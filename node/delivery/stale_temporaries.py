@@ -18,7 +18,7 @@ from contextlib import closing, suppress
 from functools import lru_cache
 from typing import Iterable
 
-from leoronic.inputs.tree import real_path
+from leoronic.shared.tree import real_path
 from node.contents.disk_presence import DiskAway, DiskHold
 from node.contents.filesystem import PART_PREFIX
 from node.contents.manifest import Manifest, parents

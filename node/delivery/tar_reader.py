@@ -25,7 +25,7 @@ from functools import partial
 from itertools import chain
 from typing import IO, TYPE_CHECKING, Iterable, cast
 
-from leoronic.inputs.file_status import is_as_written
+from leoronic.shared.file_status import is_as_written
 from node.contents.filesystem import (
     PART_PREFIX,
     make_directories,

@@ -11,7 +11,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Iterable, Mapping
 
-from leoronic.inputs.remote_mounts import unescaped
+from leoronic.shared.remote_mounts import unescaped
 from node.kernel.resources import read_kernel_file
 from records.compat import NamedTuple
 

@@ -11,7 +11,7 @@ import os
 import stat
 from typing import Mapping, Sequence
 
-from leoronic.inputs.file_status import has_size_and_time, has_stamp, stamp_of
+from leoronic.shared.file_status import has_size_and_time, has_stamp, stamp_of
 from node.contents.disk_presence import DiskHold
 from node.kernel.mounts import mount_sources
 from node.running.interfaces import (

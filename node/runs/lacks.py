@@ -5,7 +5,7 @@ from __future__ import annotations
 import stat
 from typing import Callable
 
-from leoronic.inputs.file_status import is_written_since
+from leoronic.shared.file_status import is_written_since
 from node.contents.filesystem import status_of
 from node.view import abilities
 from node.view.directory_index import Scope

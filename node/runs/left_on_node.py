@@ -5,7 +5,7 @@ from __future__ import annotations
 import stat
 from typing import Mapping
 
-from leoronic.inputs.file_status import Stamp, stamp_of
+from leoronic.shared.file_status import Stamp, stamp_of
 from node.contents.delivery_notes import listed
 from node.contents.filesystem import status_of
 from node.view.places import is_nodes

@@ -17,7 +17,7 @@ import time
 from contextlib import suppress
 from typing import Collection, Iterator, Mapping
 
-from leoronic.inputs.file_status import hides_edits, is_as_written, is_undisturbed
+from leoronic.shared.file_status import hides_edits, is_as_written, is_undisturbed
 from node.contents.content_store import ContentStore
 from node.contents.disk_presence import DiskAway
 from node.contents.filesystem import status_of

@@ -9,7 +9,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Sequence
 
-from leoronic.inputs.tree import as_task_sees
+from leoronic.shared.tree import as_task_sees
 from node.running.interfaces import (
     CollectedRun,
     FinishedRun,

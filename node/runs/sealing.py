@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 
-from leoronic.inputs.remote_mounts import RemoteMounts
+from leoronic.shared.remote_mounts import RemoteMounts
 from node import program
 from node.running.interfaces import GrantedRun, Sealing
 from node.view.seal.path_rules import SealPlan

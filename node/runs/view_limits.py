@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 import re
 
-from leoronic.inputs.file_status import TICK_S, is_touched_since
+from leoronic.shared.file_status import TICK_S, is_touched_since
 from node.contents.delivery_notes import abridged
 from node.contents.filesystem import status_of
 from node.running.interfaces import FinishedRun

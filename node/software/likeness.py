@@ -11,7 +11,7 @@ from functools import lru_cache
 from hashlib import sha256
 from typing import Mapping
 
-from leoronic.inputs.file_status import stamp_of
+from leoronic.shared.file_status import stamp_of
 from node.kernel.mounts import boot_id, mount_sources
 
 SAMPLE_BYTES = 64 << 10  # from each end of a program; the start has a linker's build id

@@ -12,7 +12,7 @@ import time
 from functools import lru_cache
 from typing import Iterator, Mapping
 
-from leoronic.inputs.file_status import Stamp, stamp_of, unsettled_s
+from leoronic.shared.file_status import Stamp, stamp_of, unsettled_s
 from node.program import ON_PATH
 from node.running.environment import is_executable, which
 from node.software import likeness, system

@@ -13,8 +13,8 @@ import zlib
 from itertools import islice
 from typing import Iterator, Mapping, Sequence
 
-from leoronic.inputs.privacy import Consent
-from leoronic.inputs.tree import as_task_sees
+from leoronic.shared.privacy import Consent
+from leoronic.shared.tree import as_task_sees
 from node import packed_json
 from node.remembered import Remembered
 from node.view import entries, places

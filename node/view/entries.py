@@ -8,7 +8,7 @@ import zlib
 from hashlib import sha256
 from typing import Dict, Iterable
 
-from leoronic.inputs.file_status import Stamp
+from leoronic.shared.file_status import Stamp
 from node import packed_json
 from records.checks import flag, mapping, sequence, string
 from records.compat import NamedTuple

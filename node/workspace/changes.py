@@ -17,7 +17,7 @@ from contextlib import suppress
 from itertools import chain
 from typing import Callable, Container, Iterable, Iterator
 
-from leoronic.inputs.file_status import (
+from leoronic.shared.file_status import (
     COARSEST_NS,
     Signature,
     has_size_and_time,

@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Callable
 
-from leoronic.inputs.file_status import Signature, is_as_written, signature
+from leoronic.shared.file_status import Signature, is_as_written, signature
 from node.contents.content_store import (
     ContentStore,
     digest_of,

@@ -14,7 +14,7 @@ import threading
 from contextlib import suppress
 from typing import Mapping
 
-from leoronic.inputs.file_status import Signature, has_signature, signature
+from leoronic.shared.file_status import Signature, has_signature, signature
 from node.contents.filesystem import set_mode, set_time, status_of
 from node.contents.manifest import Entry
 from node.kernel import inotify

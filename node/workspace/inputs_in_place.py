@@ -11,7 +11,7 @@ import os
 import time
 from typing import Iterable
 
-from leoronic.inputs.file_status import (
+from leoronic.shared.file_status import (
     Likeness,
     Stamp,
     compare,

@@ -15,7 +15,7 @@ from contextlib import suppress
 from itertools import count
 from typing import Callable, Iterable
 
-from leoronic.inputs.file_status import (
+from leoronic.shared.file_status import (
     TICK_S,
     Signature,
     has_signature,

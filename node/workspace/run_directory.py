@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import Callable, Iterable, TypeVar
 
 import conditions
-from leoronic.inputs.handover import WAY_VARIABLE
-from leoronic.inputs.tree import as_task_sees
+from leoronic.shared.handover import WAY_VARIABLE
+from leoronic.shared.tree import as_task_sees
 from node.contents.manifest import BadManifest, InodeFate, Item, Kind
 from node.errors import FileChanged, words
 from node.running.interfaces import CollectedRun, FinishedRun, GrantedRun, PreparedRun

@@ -32,7 +32,7 @@ from typing import (
     Sequence,
 )
 
-from leoronic.inputs.tree import real_path
+from leoronic.shared.tree import real_path
 from node.contents import sqlite_files
 from node.contents.content_store import FREE_BYTES, ContentStore
 from node.contents.filesystem import PART_PREFIX, unchanging_pieces

@@ -17,7 +17,7 @@ from contextlib import suppress
 from itertools import groupby
 from typing import BinaryIO, Callable, Iterable, Mapping
 
-from leoronic.inputs.file_status import (
+from leoronic.shared.file_status import (
     COARSEST_NS,
     TICK_S,
     has_signature,

@@ -13,13 +13,14 @@ Each line imports only the lines below it:
     pool/               in the script: capturing calls, and running them as tasks of the
                         queue or on warm workers
     calls               a submitted call and its Future
-    inputs/             the files that go with a call; the node imports a part of it
+    inputs/             the files that go with a call
     pickling/           the code, globals and process state that go with a call
     restore, classes,   the functions that load those pickles. Stored pickles name these
     source, settings    modules and `messages`, so they must not move
     messages            what a script and its tasks send each other
     modules             which modules are the user's own, and their source
-    control             requests to the node's control port
+    control             `ask`
+    shared/             what the node imports too; the rest is optional
 
 The names below are imported on first use, because workers and nodes need none of them.
 """

@@ -15,7 +15,6 @@ from html import escape
 from typing import Callable, Dict, Iterable, Iterator, List, Sequence, cast
 
 from .calls import Captured, Future
-from .control import ask
 from .inputs.call_files import check_sendable
 from .messages import Setup, digest_of
 from .pickling import logs, process_state
@@ -26,6 +25,7 @@ from .pool.pool_options import PathLike
 from .pool.progress_bar import ProgressBar
 from .pool.session import Session
 from .pool.status import PoolStatus
+from .shared.control import ask
 from .source import PYTHON
 
 # Iterating over these runs none of the user's code.

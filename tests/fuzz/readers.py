@@ -38,8 +38,8 @@ from commands.machines import nodes
 from commands.port.errors import CommandError
 from commands.seven_fields import task_files
 from commands.submit.csv_table import TableSpec, read_table
-from leoronic.inputs import ignore
-from leoronic.inputs.tree import Tree
+from leoronic.shared import ignore
+from leoronic.shared.tree import Tree
 from node import wire
 from node.config import node_settings
 from node.contents.filesystem import PART_PREFIX, remove_tree

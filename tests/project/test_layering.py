@@ -71,8 +71,8 @@ LAYERS = {
         machine
         pilot""",
     "python": """leoronic snakemake_executor_plugin_leoronic""",
-    "python.leoronic": """classes control messages modules restore settings source
-        task_options
+    "python.leoronic": """shared
+        classes control messages modules restore settings source
         pickling
         inputs
         calls
@@ -116,7 +116,7 @@ FEATURE_WORDS = {
         node.__init__ node.config.node_settings node.contents.confinement
         node.contents.protected node.links.services node.update.__init__
         node.delivery.writers node.kernel.file_calls
-        python.leoronic.inputs.credentials""",
+        python.leoronic.shared.credentials""",
     "diskless": """
         records.node_properties cluster.frames cluster.working.worker
         commands.following.progress commands.machines.nodes
@@ -124,16 +124,11 @@ FEATURE_WORDS = {
 }
 # Files that share a name, because they are the same thing for two owners.
 SAME_THING = {
-    "control": "the control port: its server, and the pool's client of it",
+    "control": "the control port: its server, its client, and the public name of that",
     "errors": "the errors that end a program, and those that end a verb",
 }
-# The modules of the Python package that the node's code imports too.
-SHARED = {
-    "python.leoronic." + name
-    for name in """control inputs.decoding inputs.file_choice inputs.ignore
-        inputs.credentials inputs.file_status inputs.privacy inputs.remote_mounts
-        inputs.handover inputs.small_files inputs.tree task_options""".split()
-}
+# The part of the Python package that the node's code imports too.
+SHARED = "python.leoronic.shared."
 # These parts of the core work only through core.py, which decides their order.
 MIDDLE = {
     *("cluster.replication.membership", "cluster.replication.replication"),
@@ -266,7 +261,7 @@ def test_node_and_cluster_do_not_know_each_other_and_the_clients_know_neither():
 
 def optional_part_of(name):
     """Return the optional part that a module belongs to, or None."""
-    if name not in SOURCES or name in SHARED:
+    if name not in SOURCES or name.startswith(SHARED):
         return None
     return next((part for part in OPTIONAL if name.startswith(OPTIONAL[part])), None)
 
@@ -305,7 +300,7 @@ def test_few_modules_know_pools_and_borrowed_or_diskless_nodes():
 def test_one_module_compares_the_change_times_of_files():
     found = {name for name in SOURCES if "st_ctime" in words_in_code(SOURCES[name])}
     assert found == {
-        "python.leoronic.inputs.file_status",
+        "python.leoronic.shared.file_status",
         # These cannot import it: they run in a task's parent, or lie beneath it.
         *("node.kernel.rename_filter", "node.view.seal.path_rules"),
         "python.leoronic.modules",
@@ -317,8 +312,10 @@ def test_one_module_compares_the_change_times_of_files():
 
 def test_a_node_imports_only_the_shared_modules_of_the_pool():
     users = [name for name in SOURCES if not name.startswith("python.")]
-    used = {x for name in [*users, *SHARED] for x in imported(name)}
-    assert {name for name in used if name.startswith("python.")} == SHARED
+    used = {x for name in users for x in imported(name) if x.startswith("python.")}
+    assert not [name for name in used if not name.startswith(SHARED)]
+    shared = {name for name in SOURCES if name.startswith(SHARED)}
+    assert shared - used <= {SHARED + "__init__"}, "The node does not need these."
 
 
 def test_no_two_files_share_a_name_unless_they_are_the_same_thing():
@@ -363,7 +360,7 @@ def test_a_long_lived_process_imports_no_heavy_module_at_its_start():
     found = [
         each
         for each in found
-        if each[0] in SHARED or not SHORT_LIVED.fullmatch(each[0])
+        if each[0].startswith(SHARED) or not SHORT_LIVED.fullmatch(each[0])
     ]
     assert not [each for each in found if each[1]]
 

@@ -25,7 +25,7 @@ def test_an_update_checks_the_shared_code_and_not_the_users(tmp_path):
     program = copy_program(tmp_path / "program")
     for name in "leoronic.py", "python.py":
         (program / name).write_text("def (")
-    shared = program / "python/leoronic/inputs/tree.py"
+    shared = program / "python/leoronic/shared/tree.py"
     shared.write_text(shared.read_text().replace("SHELL_OPTIONS", "RENAMED"))
-    fault = "python/leoronic/inputs/tree.py does not define SHELL_OPTIONS"
+    fault = "python/leoronic/shared/tree.py does not define SHELL_OPTIONS"
     assert Sources(str(program)).faults == {fault}

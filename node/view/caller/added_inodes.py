@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 
-from leoronic.inputs.file_status import hides_edits, is_touched_since
+from leoronic.shared.file_status import hides_edits, is_touched_since
 from node.view import places
 from node.view.caller.added_names import TOP, NamesByFolder
 from node.view.directory_index import DirectoryIndex

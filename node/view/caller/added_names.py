@@ -14,9 +14,9 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Collection, Container, Dict, Iterable, Mapping, Sequence
 
-from leoronic.inputs.file_status import has_exact_times, stamp_of, unsettled_s
-from leoronic.inputs.small_files import CACHES
-from leoronic.inputs.tree import TRANSIENT, Tree, directories_above, join
+from leoronic.shared.file_status import has_exact_times, stamp_of, unsettled_s
+from leoronic.shared.small_files import CACHES
+from leoronic.shared.tree import TRANSIENT, Tree, directories_above, join
 from node.contents.protected import BOOKKEEPING
 from node.disk import discard
 from node.remembered import Remembered

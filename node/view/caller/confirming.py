@@ -15,7 +15,7 @@ import os
 import stat
 from typing import Iterable, Iterator, Mapping
 
-from leoronic.inputs.file_status import (
+from leoronic.shared.file_status import (
     COARSEST_NS,
     has_exact_times,
     is_touched_since,

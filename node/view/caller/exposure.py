@@ -2,7 +2,7 @@
 
 The first rule that applies to a path without links decides:
 
-1. The node's own files, /proc, /sys and what leoronic/inputs/privacy.py withholds are
+1. The node's own files, /proc, /sys and what leoronic/shared/privacy.py withholds are
    not served.
 2. The directory, named paths and the prefixes of programs are served, unless they are
    as wide as ~, / or /tmp.
@@ -22,13 +22,13 @@ import os
 import stat
 from typing import Sequence
 
-from leoronic.inputs.privacy import (
+from leoronic.shared.privacy import (
     OPEN_BY_CUSTOM,
     Consent,
     PrivacyFilter,
     credentials_around,
 )
-from leoronic.inputs.tree import as_task_sees, view_root
+from leoronic.shared.tree import as_task_sees, view_root
 from node.view import places
 from node.view.directory_index import Scope
 

@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Iterable, Sequence
 
-from leoronic.inputs.file_status import (
+from leoronic.shared.file_status import (
     Stamp,
     has_size_and_time,
     may_skip,

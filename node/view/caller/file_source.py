@@ -22,12 +22,12 @@ import zlib
 from contextlib import contextmanager, suppress
 from typing import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
-from leoronic.inputs.file_status import is_undisturbed
-from leoronic.inputs.ignore import IgnoreRules
-from leoronic.inputs.privacy import is_private
-from leoronic.inputs.remote_mounts import RemoteMounts
-from leoronic.inputs.small_files import ignore_rules
-from leoronic.inputs.tree import Tree, real_path, view_root
+from leoronic.shared.file_status import is_undisturbed
+from leoronic.shared.ignore import IgnoreRules
+from leoronic.shared.privacy import is_private
+from leoronic.shared.remote_mounts import RemoteMounts
+from leoronic.shared.small_files import ignore_rules
+from leoronic.shared.tree import Tree, real_path, view_root
 from node.contents.cached_times import checked_status
 from node.contents.content_store import ContentStore
 from node.contents.disk_presence import DiskAway

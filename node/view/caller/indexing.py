@@ -18,11 +18,11 @@ from itertools import islice
 from operator import attrgetter
 from typing import Collection, Container, Iterable, Iterator, Mapping
 
-from leoronic.inputs.credentials import has_known_name
-from leoronic.inputs.file_status import hides_edits, is_touched_since
-from leoronic.inputs.privacy import Consent, is_private
-from leoronic.inputs.small_files import ignore_rules
-from leoronic.inputs.tree import Tree, directories_above, join, real_path, view_root
+from leoronic.shared.credentials import has_known_name
+from leoronic.shared.file_status import hides_edits, is_touched_since
+from leoronic.shared.privacy import Consent, is_private
+from leoronic.shared.small_files import ignore_rules
+from leoronic.shared.tree import Tree, directories_above, join, real_path, view_root
 from node.contents import sqlite_files
 from node.contents.filesystem import write_all
 from node.kernel.mounts import mount_sources

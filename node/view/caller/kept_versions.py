@@ -16,7 +16,7 @@ from contextlib import contextmanager, suppress
 from itertools import accumulate
 from typing import Iterator, Sequence, Tuple
 
-from leoronic.inputs.file_status import TICK_NS, stamp_of
+from leoronic.shared.file_status import TICK_NS, stamp_of
 from node.contents.filesystem import create_private, unchanging_pieces
 from node.disk import discard, free_bytes
 from node.view.entries import SIGNED_MAX, FileRow, parse_row, short_hash

@@ -13,8 +13,8 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Iterable
 
-from leoronic.inputs.file_status import Stamp, stamp_of
-from leoronic.inputs.remote_mounts import RemoteMounts
+from leoronic.shared.file_status import Stamp, stamp_of
+from leoronic.shared.remote_mounts import RemoteMounts
 from node.view.entries import FOLDER, FileRow, Folder
 from node.view.places import descent
 

@@ -15,7 +15,7 @@ from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Callable, Iterable, Iterator, Mapping, Sequence
 
-from leoronic.inputs.file_status import is_undisturbed
+from leoronic.shared.file_status import is_undisturbed
 from node.contents.cached_packs import PACK, CachedPacks
 from node.contents.content_store import ContentStore
 from node.disk import PathLocks

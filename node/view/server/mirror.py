@@ -16,7 +16,7 @@ from functools import partial
 from itertools import count, islice, takewhile
 from typing import Callable, Collection, Iterable, Iterator, Mapping, NoReturn, Sequence
 
-from leoronic.inputs.credentials import is_at_or_below
+from leoronic.shared.credentials import is_at_or_below
 from node.contents.seen_bytes import SeenBytes
 from node.contents.unsent_versions import served_version
 from node.packed_json import OverLimit

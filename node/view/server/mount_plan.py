@@ -20,7 +20,7 @@ from contextlib import suppress
 from itertools import chain, islice
 from typing import Iterable, Iterator, List, Mapping, Sequence
 
-from leoronic.inputs.remote_mounts import RemoteMounts
+from leoronic.shared.remote_mounts import RemoteMounts
 from node.kernel.mounts import mount_sources
 from node.software import drivers
 from node.software.likeness import place_of

@@ -22,7 +22,7 @@ from contextlib import suppress
 from time import monotonic
 from typing import Callable, Collection, Iterable
 
-from leoronic.inputs.credentials import is_at_or_below
+from leoronic.shared.credentials import is_at_or_below
 from node.contents.manifest import may_be_program
 from node.kernel import fuse, namespaces
 from node.kernel.file_calls import GET_SERVED_VERSION

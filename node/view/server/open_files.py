@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 
-from leoronic.inputs.file_status import Stamp, is_undisturbed
+from leoronic.shared.file_status import Stamp, is_undisturbed
 
 OPEN_MAX = 64
 

@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 from itertools import accumulate
 from typing import Awaitable, Callable
 
-from leoronic.inputs.tree import as_task_sees, view_root
+from leoronic.shared.tree import as_task_sees, view_root
 from node.futures import LoopFuture, spawn
 from node.links.services import Service
 from node.links.streams import Streams

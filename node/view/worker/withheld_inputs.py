@@ -10,7 +10,7 @@ import os
 from contextlib import suppress
 from typing import Mapping
 
-from leoronic.inputs.file_status import has_size_and_time
+from leoronic.shared.file_status import has_size_and_time
 from node.contents.content_store import digest_of_all, pieces_of
 from node.contents.manifest import Entry, Manifest
 from node.contents.permissions import with_audience

@@ -12,7 +12,7 @@ import stat
 from contextlib import contextmanager, suppress
 from typing import Callable, Collection, Container, Iterator, Mapping, Sequence
 
-from leoronic.inputs.file_status import Signature, has_size_and_time
+from leoronic.shared.file_status import Signature, has_size_and_time
 from node.contents import git_index
 from node.contents.content_store import digest_of_all, pieces_of
 from node.contents.filesystem import remove_tree, status_of

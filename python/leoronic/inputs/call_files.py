@@ -28,15 +28,20 @@ from ..messages import Root, digest_of
 from ..modules import place_of
 from ..pickling.pickler import is_under
 from ..settings import own_umask
+from ..shared.credentials import Credentials
+from ..shared.file_status import hides_edits, stamp_of, unsettled_s
+from ..shared.ignore import IgnoreRules
+from ..shared.privacy import (
+    Consent,
+    PrivacyFilter,
+    credentials_around,
+    is_private_umask,
+)
+from ..shared.small_files import ignore_rules
+from ..shared.tree import Tree
 from . import named_paths
-from .credentials import Credentials
-from .file_status import hides_edits, stamp_of, unsettled_s
-from .ignore import IgnoreRules
 from .named_paths import CHEAP_ENTRIES, named_entries, walk
-from .privacy import Consent, PrivacyFilter, credentials_around, is_private_umask
-from .small_files import ignore_rules
 from .states import LOGS, status_at
-from .tree import Tree
 
 HELD_BYTES = 128 << 20  # of a view are copied at submit; the rest must not change
 RESCAN_FACTOR = 10  # in a burst of submits, scanning takes a tenth of the time

@@ -18,10 +18,15 @@ from typing import Collection, Iterable, Iterator, Sequence
 from ..messages import Root
 from ..modules import place_of
 from ..pickling.pickler import is_under
-from .file_choice import FileChoice, Reason
-from .privacy import PrivacyFilter
-from .small_files import CACHES, SMALL_FILES_MAX, SMALL_LOOKS_MAX, add_small_files
-from .tree import Tree, directories_above, join
+from ..shared.file_choice import FileChoice, Reason
+from ..shared.privacy import PrivacyFilter
+from ..shared.small_files import (
+    CACHES,
+    SMALL_FILES_MAX,
+    SMALL_LOOKS_MAX,
+    add_small_files,
+)
+from ..shared.tree import Tree, directories_above, join
 
 NAMED_BYTES, NAMED_ENTRIES = 100 << 20, 10_000  # of a path that a string names
 CHEAP_ENTRIES = 200  # a smaller tree is scanned at every submit

@@ -11,9 +11,9 @@ import stat
 from contextlib import suppress
 from typing import Callable
 
-from ..inputs.file_status import has_stamp, stamp_of
 from ..inputs.states import LOGS
 from ..messages import NewFile
+from ..shared.file_status import has_stamp, stamp_of
 
 
 def held_files() -> set[str]:

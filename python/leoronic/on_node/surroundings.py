@@ -8,9 +8,9 @@ import sys
 from functools import lru_cache
 from typing import Iterator, Sequence
 
-from ..inputs.handover import WAY_VARIABLE
 from ..inputs.states import lies_in, status_at
 from ..messages import OUTSIDE, ScriptSite, Sight, Whose, identity_of
+from ..shared.handover import WAY_VARIABLE
 
 CALLERS_ROOT = "/.leoronic/caller"  # in a full view; see node/view/server/mount_plan.py
 # The kernel's files, caches and the system's libraries.

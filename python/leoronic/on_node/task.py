@@ -129,7 +129,7 @@ def run_calls(runner: Runner, requests: list[Request]) -> int:
 
 def _try_elsewhere(node: str) -> str:
     """Queue this task again for the other nodes, since its script may have ended."""
-    from ..control import ask
+    from ..shared.control import ask
 
     try:
         return ask("pool_move", os.environ["LEORONIC_TASK_ID"], node).strip()

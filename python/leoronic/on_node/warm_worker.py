@@ -17,7 +17,6 @@ import time
 from collections import OrderedDict, deque
 from typing import NoReturn
 
-from .. import control
 from ..messages import (
     LENGTH,
     LINK_LOST,
@@ -38,6 +37,7 @@ from ..messages import (
     digest_of,
     encode,
 )
+from ..shared import control
 from .observers import open_scratch
 from .own_reading import unobserved
 from .runner import InitializerError, Runner, UnfitError

@@ -9,9 +9,9 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from ..inputs.call_files import WorkspaceFiles
-from ..inputs.file_status import is_touched_since
 from ..inputs.states import ABSENT, DIRECTORY, SPECIAL, is_listed, lies_in, status_at
 from ..messages import Look, Report, Result, Seen, Sight, Use, Whose
+from ..shared.file_status import is_touched_since
 from .file_checks import is_older, state_here
 
 NOT_INSTALLED = re.compile(

@@ -15,9 +15,9 @@ from typing import Collection, Iterable, Mapping, Sequence
 
 from ..inputs import states
 from ..inputs.call_files import WorkspaceFiles
-from ..inputs.file_status import is_touched_since, is_written_since
 from ..inputs.states import ABSENT, status_at
 from ..messages import Look, Use, Whose
+from ..shared.file_status import is_touched_since, is_written_since
 
 COPIES = Whose.COPY, Whose.MISPLACED
 REMARKS = Use.UNKNOWN, Use.HINDERED, Use.SPLIT, Use.NO_ROOM  # They have no path.

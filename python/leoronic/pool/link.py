@@ -11,13 +11,13 @@ import os
 import tempfile
 from typing import AsyncIterator, Callable, Coroutine, Mapping, NamedTuple, Sequence
 
-from .. import control
 from ..calls import Captured
-from ..control import Part
 from ..inputs.call_files import Workaround
-from ..inputs.handover import FILES, LoadedPrograms
 from ..messages import LARGE_BYTES, PROGRAM, Plan, Request, Setup
 from ..pickling.uses import Blob
+from ..shared import control
+from ..shared.control import Part
+from ..shared.handover import FILES, LoadedPrograms
 from . import task_folder
 from .pool_options import PER_CALL, PoolOptions
 from .status import PoolStatus, TaskStatus

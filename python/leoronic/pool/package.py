@@ -17,13 +17,13 @@ PACKAGE = Path(__file__).absolute().parent.parent
 # An update from version 1.2 leaves that version's modules beside these.
 TOP_MODULES = (
     *("__init__", "calls", "classes", "control", "executor", "joblib"),
-    *("messages", "modules", "restore", "settings", "source", "task_options"),
+    *("messages", "modules", "restore", "settings", "source"),
 )
 # What every worker imports is sent compiled too. Another Python takes the source.
 COMPILED = (
-    *("on_node/", "classes", "control", "messages", "modules", "restore", "source"),
-    *("__init__", "inputs/states", "inputs/handover", "pickling/process_state"),
-    "inputs/file_status",
+    *("on_node/", "classes", "messages", "modules", "restore", "source", "__init__"),
+    *("inputs/states", "pickling/process_state", "shared/__init__", "shared/control"),
+    *("shared/file_status", "shared/handover"),
 )
 UNCHECKED = b"\1" + bytes(11)  # the header of bytecode that is valid for any source
 

@@ -8,10 +8,10 @@ import shlex
 import sys
 from typing import Iterable, Mapping, NamedTuple, Sequence, Union
 
-from ..control import ask
 from ..inputs.call_files import check_sendable
 from ..messages import PROGRAM, digest_of
-from ..task_options import ATTEMPT, OUTCOME, START, options_of
+from ..shared.control import ask
+from ..shared.task_options import ATTEMPT, OUTCOME, START, options_of
 
 PathLike = Union[str, "os.PathLike[str]"]
 

@@ -13,12 +13,13 @@ import os
 from functools import lru_cache
 from typing import NamedTuple, Sequence
 
-from .. import control, modules
+from .. import modules
 from ..calls import Future
 from ..inputs.call_files import Manners, Workaround
 from ..inputs.package_versions import version_of
 from ..inputs.states import is_file, lies_in
 from ..messages import Look, Report, Result, Seen, Unfit, Use, Whose
+from ..shared import control
 from ..source import PYTHON
 from . import call_gaps
 from .call_gaps import Gap

@@ -9,9 +9,9 @@ from typing import NamedTuple, Sequence
 
 from ..calls import Future
 from ..inputs.call_files import WorkspaceFiles
-from ..inputs.file_status import is_touched_since
 from ..inputs.states import ABSENT, contents_at, is_file, status_at
 from ..messages import Look, Report, Result, Seen, Use, Whose
+from ..shared.file_status import is_touched_since
 from .call_gaps import unseen
 from .file_checks import PASSING, is_current, is_incidental
 from .link import NodeLink

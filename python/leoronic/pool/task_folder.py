@@ -10,17 +10,17 @@ import time
 from typing import Mapping, NamedTuple, Sequence
 
 from ..inputs.call_files import LikelyFiles, Manners, Workaround
-from ..inputs.handover import (
+from ..inputs.states import lies_in
+from ..messages import PROGRAM, Plan, ScriptSite, dumps, identity_of
+from ..pickling.process_state import INCIDENTAL_VARIABLE
+from ..pickling.uses import Blob
+from ..shared.handover import (
     DESCRIPTION,
     LOADED,
     WAY_VARIABLE,
     LoadedPrograms,
     PoolHandover,
 )
-from ..inputs.states import lies_in
-from ..messages import PROGRAM, Plan, ScriptSite, dumps, identity_of
-from ..pickling.process_state import INCIDENTAL_VARIABLE
-from ..pickling.uses import Blob
 from .file_checks import context_of
 from .package import package_archive
 from .pool_options import PoolOptions
@@ -106,7 +106,7 @@ def write_program(folder: str, program: Mapping[str, bytes]) -> None:
 def write_description(
     folder: str, task_request: TaskRequest, options: PoolOptions, loaded: LoadedPrograms
 ) -> None:
-    """Write what inputs/handover.py describes."""
+    """Write what shared/handover.py describes."""
     with open(os.path.join(folder, LOADED), "w") as file:
         json.dump(loaded._replace(name=sys.prefix + task_request.needs)._asdict(), file)
     prefixes = (

@@ -19,9 +19,7 @@ import time
 from typing import Callable, Sequence
 
 from ..calls import Future, TaskDied, show_output
-from ..control import JOINED
 from ..inputs.call_files import Workaround
-from ..inputs.handover import LoadedPrograms
 from ..messages import (
     LENGTH,
     LINK_LOST,
@@ -43,6 +41,8 @@ from ..messages import (
     encode,
 )
 from ..pickling import logs
+from ..shared.control import JOINED
+from ..shared.handover import LoadedPrograms
 from .call_gaps import Gap, is_missed
 from .file_checks import is_overtaken, lost_updates, set_aside
 from .link import Ending, NodeLink, PortChannel, small_blobs

@@ -14,7 +14,7 @@ from commands.manual import help as manual
 from commands.manual import other_tools_page
 from commands.port import other_tools
 from commands.port.errors import UsageError
-from leoronic.task_options import TASK_OPTIONS, V1_5
+from leoronic.shared.task_options import TASK_OPTIONS, V1_5
 from node.advice import in_message
 from records.ways import Way
 from tests.support.clusters.every_way import in_ways

@@ -7,9 +7,9 @@ import pytest
 
 from commands.adding import option_parser
 from commands.adding.option_parser import meaning_of
-from leoronic import task_options
 from leoronic.pool import pool_options
-from leoronic.task_options import TASK_OPTIONS, Duration, Integer, OneOf, Size
+from leoronic.shared import task_options
+from leoronic.shared.task_options import TASK_OPTIONS, Duration, Integer, OneOf, Size
 from records import encoding
 from records.needs import NO_NEEDS, Needs
 from tests.support.fakes.offline_comrade import OfflineComrade

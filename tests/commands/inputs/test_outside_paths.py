@@ -7,7 +7,7 @@ import pytest
 from commands.bash import syntax
 from commands.bash.mentions import find_mentions
 from commands.inputs.outside_paths import OutsidePaths
-from leoronic.inputs.tree import Tree
+from leoronic.shared.tree import Tree
 from records.submitter import Submitter
 from tests.support import requires
 from tests.support.samples import git_cases

@@ -11,7 +11,7 @@ from commands.inputs.outside_versions import (
     changed_outside,
     note_versions,
 )
-from leoronic.inputs.tree import Tree
+from leoronic.shared.tree import Tree
 
 
 def test_the_installation_that_a_wrapper_names_is_not_searched(tmp_path):

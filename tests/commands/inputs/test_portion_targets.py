@@ -4,7 +4,7 @@ import pytest
 
 from commands.inputs.file_plan import FilePlan
 from commands.inputs.input_request import InputRequest
-from leoronic.inputs.tree import Tree
+from leoronic.shared.tree import Tree
 from records.targets import Sharing
 
 ALBUMS = ["a/1", "b/1", "c/1", "a/2", "d/1", "c/2"]

@@ -12,9 +12,9 @@ from commands.bash.mentions import find_mentions
 from commands.bash.placeholders import Fields, PlaceholderError, Template
 from commands.inputs import selection
 from commands.inputs.selection import Selector
-from leoronic.inputs import small_files
-from leoronic.inputs.file_choice import FileChoice, Reason
-from leoronic.inputs.tree import Tree
+from leoronic.shared import small_files
+from leoronic.shared.file_choice import FileChoice, Reason
+from leoronic.shared.tree import Tree
 from tests.support.helpers import cpu_s
 
 FILES = "a.txt b.txt c.csv p1.dat p2.dat .hidden d/x.txt d/e/y.txt d/.h".split()

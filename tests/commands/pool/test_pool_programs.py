@@ -6,7 +6,7 @@ import subprocess
 from types import SimpleNamespace
 
 from commands.pool.pool_programs import usage_of_pool
-from leoronic.inputs.handover import LOADED
+from leoronic.shared.handover import LOADED
 from node.contents.content_store import ContentStore
 from node.view.packs.library import PackLibrary
 

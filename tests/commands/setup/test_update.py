@@ -345,7 +345,7 @@ def test_every_kind_of_missing_or_damaged_file_is_named(tmp_path):
     folder = copy_program(tmp_path / "program")
     missing = "node/update/restart.py node/state/salvage.py commands/web/server.py"
     missing += " commands/setup/temporary.bash"
-    missing += " commands/tasks/top.py python/leoronic/control.py"
+    missing += " commands/tasks/top.py python/leoronic/shared/control.py"
     for path in missing.split():
         (folder / path).unlink()
     (folder / "commands/setup/join.py").write_text("def (")

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from leoronic.control import _state_directories
+from leoronic.shared.control import _state_directories
 from node.config.node_settings import _path
 from tests.support.clusters.nodes import Cluster
 from tests.support.helpers import CHECKOUT

@@ -17,7 +17,7 @@ from types import SimpleNamespace
 import pytest
 
 from commands.inputs.versions_in_place import has_version
-from leoronic.inputs.file_status import Likeness, compare_path, stamp_of
+from leoronic.shared.file_status import Likeness, compare_path, stamp_of
 from node.contents.content_store import ContentStore
 from node.contents.references import reference_to
 from node.contents.seen_bytes import SeenBytes

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from leoronic.inputs import file_status
+from leoronic.shared import file_status
 from node.contents.content_store import ContentStore
 from node.disk import PIECE_BYTES
 from node.errors import FileChanged

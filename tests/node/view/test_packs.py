@@ -10,7 +10,7 @@ from unittest.mock import patch
 
 import pytest
 
-from leoronic.inputs.tree import Tree
+from leoronic.shared.tree import Tree
 from node.contents import cached_packs
 from node.contents.content_store import ContentStore
 from node.view.caller import file_service, file_source, indexing

@@ -8,8 +8,8 @@ from collections import Counter, OrderedDict
 
 import pytest
 
-from leoronic.inputs import file_status
-from leoronic.inputs.tree import Tree
+from leoronic.shared import file_status
+from leoronic.shared.tree import Tree
 from node.remembered import Remembered, forget_all
 from node.view import places
 from node.view.caller import added_names, confirming, file_service, indexing

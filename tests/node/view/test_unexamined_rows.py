@@ -6,7 +6,7 @@ from collections import OrderedDict
 
 import pytest
 
-from leoronic.inputs.tree import Tree
+from leoronic.shared.tree import Tree
 from node.view import entries
 from node.view.caller import file_service, indexing
 from node.view.caller.fetch_notes import FetchNotes

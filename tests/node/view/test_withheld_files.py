@@ -17,10 +17,10 @@ from commands.pool.staged_inputs import store_staged
 from commands.port.remote_work import WorkSite
 from commands.software.survey import Shell
 from leoronic.inputs.call_files import FileReader
-from leoronic.inputs.file_choice import Reason
-from leoronic.inputs.handover import FILES as STAGED
-from leoronic.inputs.handover import LoadedPrograms
 from leoronic.pool.task_folder import TaskRequest, write_description
+from leoronic.shared.file_choice import Reason
+from leoronic.shared.handover import FILES as STAGED
+from leoronic.shared.handover import LoadedPrograms
 from node.contents.content_store import ContentStore
 from node.futures import spawn
 from node.loop import Loop

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from leoronic.inputs import file_status
+from leoronic.shared import file_status
 from node.contents.content_store import digest_of
 from node.contents.filesystem import OVERFLOW_PREFIX
 from node.contents.manifest import LARGE_BYTES, LARGE_FILES_MAX, Kind

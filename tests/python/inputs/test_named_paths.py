@@ -7,12 +7,12 @@ import shutil
 import pytest
 
 from commands.inputs.selection import Selector
-from leoronic.inputs import small_files
 from leoronic.inputs.call_files import FileReader
-from leoronic.inputs.file_choice import FileChoice
 from leoronic.inputs.named_paths import matches_of, named_paths, small_files_in, walk
-from leoronic.inputs.tree import Tree
 from leoronic.messages import Root
+from leoronic.shared import small_files
+from leoronic.shared.file_choice import FileChoice
+from leoronic.shared.tree import Tree
 
 
 @pytest.fixture

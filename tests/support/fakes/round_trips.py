@@ -11,8 +11,8 @@ from typing import NamedTuple
 from commands.bash import syntax
 from commands.bash.mentions import find_mentions
 from commands.inputs.selection import Selector
-from leoronic.inputs.file_choice import FileChoice
-from leoronic.inputs.tree import Tree
+from leoronic.shared.file_choice import FileChoice
+from leoronic.shared.tree import Tree
 from node.contents.content_store import ContentStore, pieces_of
 from node.contents.manifest import Manifest
 from node.contents.protected import Protected

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from leoronic.inputs.privacy import Consent
-from leoronic.inputs.tree import Tree
+from leoronic.shared.privacy import Consent
+from leoronic.shared.tree import Tree
 from node.view import entries
 from node.view.caller import file_service, indexing
 from node.view.caller.fetch_notes import FetchNotes

@@ -5,7 +5,7 @@ from collections import OrderedDict
 
 import pytest
 
-from leoronic.inputs.tree import Tree
+from leoronic.shared.tree import Tree
 from node.view.caller import file_service, file_source, indexing
 from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.kept_versions import KeptVersions

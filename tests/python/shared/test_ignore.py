@@ -7,10 +7,10 @@ import subprocess
 
 import pytest
 
-from leoronic.inputs import small_files
-from leoronic.inputs.file_choice import FileChoice
-from leoronic.inputs.ignore import FILE_NAME, IgnoreRules
-from leoronic.inputs.tree import Tree
+from leoronic.shared import small_files
+from leoronic.shared.file_choice import FileChoice
+from leoronic.shared.ignore import FILE_NAME, IgnoreRules
+from leoronic.shared.tree import Tree
 from tests.support.helpers import cpu_s
 
 SEEDS = int(os.environ.get("IGNORE_SEEDS", 300))
