@@ -46,11 +46,11 @@ from cluster.replication.adding import Adder, IdConflict
 from cluster.replication.membership import Membership
 from cluster.replication.replication import SendUrgency
 from cluster.scheduling.backlog import Matcher
-from cluster.scheduling.end_times import REVIEW_S
-from cluster.scheduling.halting import HaltedJobs
-from cluster.scheduling.placement import Placement
+from cluster.scheduling.copying.placement import Placement
+from cluster.scheduling.jobs.halting import HaltedJobs
 from cluster.scheduling.racing import Races
 from cluster.scheduling.scheduler import Scheduler
+from cluster.scheduling.timing.end_times import REVIEW_S
 from cluster.scheduling.unrunnable import UnrunnableTasks
 from cluster.working.releasing import Releases
 from cluster.working.worker import Identity
@@ -387,7 +387,7 @@ class Core(Node):
         if scheduler.countdowns is None:
             if record.needs.start is None:
                 return
-            from cluster.scheduling.countdowns import Countdowns
+            from cluster.scheduling.jobs.countdowns import Countdowns
 
             scheduler.countdowns = Countdowns(
                 self.me.writer, scheduler.place_later, self

@@ -30,12 +30,12 @@ from typing import TYPE_CHECKING, Iterable, Iterator, cast
 
 from cluster.contents.inventory import Places
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.early_tasks import TYPES_MAX, type_of
-from cluster.scheduling.eligibility import CONDITIONS, FIT, SOFTWARE, asks_of
-from cluster.scheduling.job_index import DISK_STEP_BYTES
-from cluster.scheduling.pairing import Pairing, RuleContext
+from cluster.scheduling.jobs.early_tasks import TYPES_MAX, type_of
+from cluster.scheduling.jobs.job_index import DISK_STEP_BYTES
+from cluster.scheduling.rules.eligibility import CONDITIONS, FIT, SOFTWARE, asks_of
+from cluster.scheduling.rules.pairing import Pairing, RuleContext
+from cluster.scheduling.rules.way_choice import CALLER_IS_AWAY
 from cluster.scheduling.scheduler import Scheduler
-from cluster.scheduling.way_choice import CALLER_IS_AWAY
 from records.compat import NamedTuple
 from records.record import (
     NO_CONTENT,

@@ -17,7 +17,7 @@ from records.targets import DirectWrite, OutsideTarget
 
 SHOWN_CHARS = 16  # the longest generated id
 # The seconds of work in a range of tasks, and the multiple of that after which the
-# range is late; see cluster/scheduling/ranges.py.
+# range is late; see cluster/scheduling/timing/ranges.py.
 RANGE_S, LATE = 0.25, 2
 LOSSES_ALONE = 2  # after this many lost attempts a task gets a node to itself
 CROWDED_ALONE = 2  # and so it does after this many runs that others left no disk space

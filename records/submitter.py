@@ -77,7 +77,7 @@ class Submitter(NamedTuple):
     packages: str = ""
 
     # The next five fields describe files that only a full view is sure to supply; see
-    # cluster/scheduling/fallbacks.py.
+    # cluster/scheduling/rules/fallbacks.py.
     above: str = ""  # a path in the command that leads through ..
     # A SHARED_HOME requirement, if the command names a path in the home directory.
     home: str = ""

@@ -1,7 +1,7 @@
 """The ways in which a task with a workspace can run. Pure (D6).
 
-The leader chooses one for each run (cluster/scheduling/way_choice.py), and writes it
-into the grant.
+The leader chooses one for each run (cluster/scheduling/rules/way_choice.py), and writes
+it into the grant.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Mapping, Sequence
 
-from cluster.scheduling.move_costs import is_alike, is_beside
+from cluster.scheduling.timing.move_costs import is_alike, is_beside
 from node.loop import Loop
 from records.ended import MadeTrace
 from records.record import Content, Record

@@ -1,7 +1,7 @@
 """Which of their callers' disks the tasks need, and which results wait for one (D25).
 
 Pure (D6). All of it follows from the records. A node reports the faults of those disks
-in its offer, and cluster/scheduling/disk_rules.py decides what has to wait.
+in its offer, and cluster/scheduling/rules/disk_rules.py decides what has to wait.
 """
 
 from __future__ import annotations

@@ -24,12 +24,12 @@ from cluster.contents.inventory import Inventory
 from cluster.contents.traces import Traces
 from cluster.frames import Holding, Presence
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.eligibility import asks_of
-from cluster.scheduling.job_index import JobIndex
-from cluster.scheduling.job_programs import JobPrograms
-from cluster.scheduling.peaks import Peaks, size_class
-from cluster.scheduling.preferring import Preferences
-from cluster.scheduling.verdicts import Verdicts
+from cluster.scheduling.jobs.job_index import JobIndex
+from cluster.scheduling.jobs.job_programs import JobPrograms
+from cluster.scheduling.jobs.peaks import Peaks, size_class
+from cluster.scheduling.jobs.verdicts import Verdicts
+from cluster.scheduling.rules.eligibility import asks_of
+from cluster.scheduling.rules.preferring import Preferences
 from cluster.scheduling.waiting_groups import (
     WaitingGroups,
     insert_by_age,
@@ -44,7 +44,7 @@ from records.submitter import demands_of, lookups_for
 from taskqueue import Queue
 
 if TYPE_CHECKING:
-    from cluster.scheduling.countdowns import Countdowns
+    from cluster.scheduling.jobs.countdowns import Countdowns
 
 SCAN = 500  # tasks examined in one turn, or in one group for one worker
 

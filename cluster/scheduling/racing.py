@@ -20,13 +20,13 @@ from typing import Iterator
 from cluster.frames import Ballot
 from cluster.owner import Owner
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.copy_orders import CopyOrders, Urgency
-from cluster.scheduling.eligibility import INPUTS
-from cluster.scheduling.end_times import REVIEW_S, WILLING, idle_slots
-from cluster.scheduling.forecast import FASTER, RunTime
-from cluster.scheduling.move_costs import is_beside
-from cluster.scheduling.pairing import Pairing
+from cluster.scheduling.copying.copy_orders import CopyOrders, Urgency
+from cluster.scheduling.rules.eligibility import INPUTS
+from cluster.scheduling.rules.pairing import Pairing
 from cluster.scheduling.scheduler import Scheduler
+from cluster.scheduling.timing.end_times import REVIEW_S, WILLING, idle_slots
+from cluster.scheduling.timing.forecast import FASTER, RunTime
+from cluster.scheduling.timing.move_costs import is_beside
 from records.ended import CauseKind, was_returned
 from records.keys import run_order
 from records.record import Phase, Record, State

@@ -31,10 +31,11 @@ from cluster.contents.inheritance import parents_of
 from cluster.contents.inventory import Inventory
 from cluster.frames import Ballot, Facts
 from cluster.owner import NEVER
-from cluster.scheduling import ranges, streaks
 from cluster.scheduling.backlog import SCAN, Backlog, Matcher
 from cluster.scheduling.capacity import Refusal, Runs, Worker
-from cluster.scheduling.eligibility import (
+from cluster.scheduling.jobs import streaks
+from cluster.scheduling.jobs.speeds import Speeds
+from cluster.scheduling.rules.eligibility import (
     FAILING,
     FIT,
     HISTORY,
@@ -46,11 +47,11 @@ from cluster.scheduling.eligibility import (
     UNITS,
     asks_of,
 )
-from cluster.scheduling.end_times import EndTimes, is_open_ended
-from cluster.scheduling.pairing import Pairing
-from cluster.scheduling.precautions import Precautions
-from cluster.scheduling.spare_room import SpareRoom
-from cluster.scheduling.speeds import Speeds
+from cluster.scheduling.rules.pairing import Pairing
+from cluster.scheduling.timing import ranges
+from cluster.scheduling.timing.end_times import EndTimes, is_open_ended
+from cluster.scheduling.timing.precautions import Precautions
+from cluster.scheduling.timing.spare_room import SpareRoom
 from cluster.scheduling.waiting_groups import OwnerGroups, WaitingGroup, job_for_turns
 from records.keys import run_order
 from records.record import (

@@ -15,7 +15,8 @@ from cluster.owner import Owner
 from cluster.replication.membership import Membership
 from cluster.scheduling.backlog import SCAN
 from cluster.scheduling.capacity import Runs, Worker
-from cluster.scheduling.eligibility import (
+from cluster.scheduling.jobs.verdicts import ANY_VIEW, Findings
+from cluster.scheduling.rules.eligibility import (
     CONDITIONS,
     FIT,
     HARDWARE,
@@ -23,9 +24,8 @@ from cluster.scheduling.eligibility import (
     SOFTWARE,
     UNSEEN_FILES,
 )
-from cluster.scheduling.pairing import Pairing
+from cluster.scheduling.rules.pairing import Pairing
 from cluster.scheduling.scheduler import Scheduler
-from cluster.scheduling.verdicts import ANY_VIEW, Findings
 from records.encoding import GIVEN_UP_BYTES_MAX
 from records.ended import NO_MACHINE
 from records.record import Checking, Record, Shape, State

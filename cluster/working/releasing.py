@@ -11,8 +11,8 @@ import conditions
 from cluster.frames import Facts
 from cluster.owner import Owner
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.eligibility import CONDITIONS, FIT
-from cluster.scheduling.pairing import Pairing, RuleContext
+from cluster.scheduling.rules.eligibility import CONDITIONS, FIT
+from cluster.scheduling.rules.pairing import Pairing, RuleContext
 from cluster.working import pausing
 from records.record import Record
 

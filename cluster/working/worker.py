@@ -17,9 +17,10 @@ D4   A grant is handed back if its term is old, if the task runs elsewhere, or i
      core is free: its leader did not know what this node knows.
 D13  RETURNED and ENDED are written when the run is gone, not when it is told to stop.
 
-The runs of a range (scheduling/ranges.py) take the room of one. The sandbox gives each
-its turn. One that was declared LOST is not refuted, since it may never have started.
-A *cancelled* task is deleted here, unless its run turns out to have ended by itself.
+The runs of a range (scheduling/timing/ranges.py) take the room of one. The sandbox
+gives each its turn. One that was declared LOST is not refuted, since it may never have
+started. A *cancelled* task is deleted here, unless its run turns out to have ended by
+itself.
 
 rival_runs.py has the rules for second copies. A leader grants tasks as if there were no
 sealed copies, so a grant may have to wait here until one has been killed.
@@ -33,7 +34,7 @@ from typing import Callable, Iterable, Mapping, Sequence
 from cluster.effects import Check, Kill, Start, Want
 from cluster.frames import Offer, Processor, clipped
 from cluster.owner import Owner
-from cluster.scheduling.verdicts import verdict_on
+from cluster.scheduling.jobs.verdicts import verdict_on
 from cluster.working import rival_runs
 from cluster.working.rival_runs import SUPERFLUOUS, unwanted
 from conditions import Condition

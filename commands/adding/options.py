@@ -11,7 +11,7 @@ import re
 from getopt import GetoptError
 from typing import cast
 
-from cluster.scheduling.halting import mark_for_call
+from cluster.scheduling.jobs.halting import mark_for_call
 from commands.adding import enqueue, fields, named_machines, option_parser
 from commands.adding.foreign_options import advice_on_options
 from commands.adding.xargs_spellings import with_at_most, with_max_args

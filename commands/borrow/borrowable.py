@@ -8,8 +8,8 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Iterator
 
 from cluster.scheduling.capacity import Runs, Worker
-from cluster.scheduling.eligibility import FIT, HISTORY
-from cluster.scheduling.pairing import Pairing
+from cluster.scheduling.rules.eligibility import FIT, HISTORY
+from cluster.scheduling.rules.pairing import Pairing
 from cluster.scheduling.waiting_groups import job_for_turns
 from commands.port.call import Call
 from commands.port.errors import parse_argument

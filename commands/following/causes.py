@@ -7,8 +7,8 @@ import re
 import shlex
 from typing import TYPE_CHECKING, Iterator, Sequence
 
-from cluster.scheduling.halting import is_halted
-from cluster.scheduling.verdicts import ANY_VIEW, ELSEWHERE
+from cluster.scheduling.jobs.halting import is_halted
+from cluster.scheduling.jobs.verdicts import ANY_VIEW, ELSEWHERE
 from commands.following import reasons
 from commands.following.lookup import title
 from commands.following.task_list import TaskList
@@ -22,7 +22,7 @@ from records.ways import way_of
 
 if TYPE_CHECKING:
     from cluster.core import Core
-    from cluster.scheduling.verdicts import Finding, Findings
+    from cluster.scheduling.jobs.verdicts import Finding, Findings
 
 CAUSES_SHOWN = 10  # then the rest are only counted
 MACHINES_SHOWN = 4

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Iterator, Sequence
 
-from cluster.scheduling.eligibility import FAILING
-from cluster.scheduling.pairing import Pairing
-from cluster.scheduling.streaks import DOUBT_S
+from cluster.scheduling.jobs.streaks import DOUBT_S
+from cluster.scheduling.rules.eligibility import FAILING
+from cluster.scheduling.rules.pairing import Pairing
 from records.record import Record
 
 if TYPE_CHECKING:

@@ -10,8 +10,8 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from cluster.scheduling import eligibility
-from cluster.scheduling.pairing import Pairing, Rule
+from cluster.scheduling.rules import eligibility
+from cluster.scheduling.rules.pairing import Pairing, Rule
 from commands.following import fetches, reasons
 from commands.machines.nodes import node_state
 from records.compat import NamedTuple

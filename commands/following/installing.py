@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Iterator
 
-from cluster.scheduling.eligibility import CONDITIONS, finding_against, unmet
-from cluster.scheduling.pairing import Pairing
+from cluster.scheduling.rules.eligibility import CONDITIONS, finding_against, unmet
+from cluster.scheduling.rules.pairing import Pairing
 from commands.port.wording import listed
 from records.record import Record
 from records.submitter import PROGRAM, split_requirement

@@ -18,7 +18,7 @@ from __future__ import annotations
 from hashlib import sha256
 from typing import TYPE_CHECKING, Callable, Sequence, Tuple
 
-from cluster.scheduling.verdicts import QUICK_S
+from cluster.scheduling.jobs.verdicts import QUICK_S
 from cluster.working.rival_runs import unwanted
 from commands.following import gaps, lost_outputs, tagging
 from commands.following.gaps import OutputUnavailable

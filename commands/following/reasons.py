@@ -12,7 +12,9 @@ from itertools import islice
 from typing import TYPE_CHECKING, Iterator
 
 from cluster.disk_waits import obstacle_of
-from cluster.scheduling.eligibility import (
+from cluster.scheduling.jobs.halting import is_halted
+from cluster.scheduling.jobs.verdicts import ELSEWHERE
+from cluster.scheduling.rules.eligibility import (
     CONDITIONS,
     FAVOUR,
     FIT,
@@ -29,9 +31,7 @@ from cluster.scheduling.eligibility import (
     UNSEEN_FILES,
     disk_needed,
 )
-from cluster.scheduling.halting import is_halted
-from cluster.scheduling.pairing import Pairing
-from cluster.scheduling.verdicts import ELSEWHERE
+from cluster.scheduling.rules.pairing import Pairing
 from commands.following import fetches, installing, lookup
 from commands.following.awaited_disks import advice_for, job_word
 from commands.following.lookup import title

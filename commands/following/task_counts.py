@@ -6,7 +6,7 @@ from collections import Counter, deque
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from cluster.scheduling.job_index import FEW, JobId, job_id
+from cluster.scheduling.jobs.job_index import FEW, JobId, job_id
 from commands.following import reasons, time_left
 from commands.following.task_list import TaskList
 from records.record import UNFINISHED, Home, Record, State

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Iterable, Iterator, Sequence
 
-from cluster.scheduling.forecast import RunTime
+from cluster.scheduling.timing.forecast import RunTime
 from commands.following import fetches, reasons
 from records.record import Detail, Record
 

@@ -2,7 +2,7 @@
 
 Without a full view, such a path leads to the worker's files instead of the caller's,
 and nothing would notice that. So these paths decide where the tasks may run
-(cluster/scheduling/fallbacks.py).
+(cluster/scheduling/rules/fallbacks.py).
 
 Code is searched with regular expressions, not parsed. A false match usually only keeps
 some machines from the job. A match that counts as *certain* makes the job fail if no

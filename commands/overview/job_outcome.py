@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections import Counter
 
-from cluster.scheduling.halting import is_halted
+from cluster.scheduling.jobs.halting import is_halted
 from commands.following import causes, lookup, reasons
 from commands.following.lookup import values_of
 from commands.overview.job_explanation import notes_on

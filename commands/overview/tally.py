@@ -1,13 +1,13 @@
 """The tasks of each job by state, each counted once by its newest try.
 
-The counts come from cluster/scheduling/job_index.py, so a large job costs no more.
+The counts come from cluster/scheduling/jobs/job_index.py, so a large job costs no more.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Iterable
 
-from cluster.scheduling.job_index import OpenTasks
+from cluster.scheduling.jobs.job_index import OpenTasks
 from commands.following.time_left import SAMPLE_TASKS, estimate
 from commands.port.call import Call
 from records.record import Record, State

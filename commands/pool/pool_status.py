@@ -6,8 +6,8 @@ import json
 import time
 from typing import TYPE_CHECKING, Iterator
 
-from cluster.scheduling.eligibility import FIT, HISTORY
-from cluster.scheduling.pairing import Pairing
+from cluster.scheduling.rules.eligibility import FIT, HISTORY
+from cluster.scheduling.rules.pairing import Pairing
 from commands.following import reasons
 from commands.machines.nodes import node_rows
 from commands.pool.pool_add import calls_of

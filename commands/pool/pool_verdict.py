@@ -1,10 +1,10 @@
-"""Lets a pool ask cluster/scheduling/verdicts.py about a call that lacked something."""
+"""Gives a pool the node's verdict on a call that lacked something (verdicts.py)."""
 
 from __future__ import annotations
 
 import json
 
-from cluster.scheduling.verdicts import CallCase, verdict_on_call
+from cluster.scheduling.jobs.verdicts import CallCase, verdict_on_call
 from commands.port.call import Call
 from commands.port.errors import invalid_argument
 from records.ended import Lack

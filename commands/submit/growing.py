@@ -7,7 +7,7 @@ the same files as if they had all been added at once.
 
 from __future__ import annotations
 
-from cluster.scheduling.halting import is_halted
+from cluster.scheduling.jobs.halting import is_halted
 from commands.adding.enqueue import add_to_queue
 from commands.following import lookup
 from commands.following.printing import BOTH

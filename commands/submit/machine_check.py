@@ -10,9 +10,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Mapping, Sequence
 
 import conditions
-from cluster.scheduling.fallbacks import unseen_files
-from cluster.scheduling.pairing import Pairing
-from cluster.scheduling.way_choice import choose_way, has_unguarded_view
+from cluster.scheduling.rules.fallbacks import unseen_files
+from cluster.scheduling.rules.pairing import Pairing
+from cluster.scheduling.rules.way_choice import choose_way, has_unguarded_view
 from commands.inputs import hints
 from commands.machines import live
 from commands.port.call import Call

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from itertools import islice
 from typing import Iterator, Sequence
 
-from cluster.scheduling.halting import is_halted
+from cluster.scheduling.jobs.halting import is_halted
 from commands.adding.enqueue import add_to_queue
 from commands.adding.option_help import lists_options
 from commands.adding.options import Options

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import Iterable, Sequence
 
-from cluster.scheduling.halting import is_halted, mark_for_call
+from cluster.scheduling.jobs.halting import is_halted, mark_for_call
 from commands.adding import enqueue
 from commands.following import causes, lookup
 from commands.following.awaited_disks import job_word, waiting_message

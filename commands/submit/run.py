@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from cluster.scheduling.verdicts import NOT_FOUND
+from cluster.scheduling.jobs.verdicts import NOT_FOUND
 from commands.adding.enqueue import add_to_queue
 from commands.adding.option_help import lists_options
 from commands.adding.options import Options

@@ -1,6 +1,6 @@
 """The last steps of runs: collecting what they have left, and making their ends.
 
-This gathers the evidence. cluster/scheduling/verdicts.py decides what it means.
+This gathers the evidence. cluster/scheduling/jobs/verdicts.py decides what it means.
 """
 
 from __future__ import annotations

@@ -242,7 +242,9 @@ class MissingProgramDetector:
             catalog = profile.read_catalog(catalog_path)
         is_beside_caller = self._offer["site"] == submitter.site
         if is_beside_caller or not node_properties.is_trusted(self._offer):
-            submitter = submitter._replace(paths=())  # See scheduling/fallbacks.py.
+            submitter = submitter._replace(
+                paths=()
+            )  # See scheduling/rules/fallbacks.py.
         env = dict(text.partition("=")[::2] for text in given)
         setting = setting_elsewhere(self._environ, submitter, catalog, caller, env)
         first = last = ""

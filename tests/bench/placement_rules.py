@@ -10,11 +10,12 @@ a test shows what else it is for.
 from functools import partial
 from unittest import mock
 
-from cluster.scheduling import end_times, forecast, move_costs, prefetch
-from cluster.scheduling.end_times import EndTimes
-from cluster.scheduling.forecast import Forecast, JobHistory
-from cluster.scheduling.precautions import Precautions
+from cluster.scheduling.copying import prefetch
 from cluster.scheduling.racing import Races
+from cluster.scheduling.timing import end_times, forecast, move_costs
+from cluster.scheduling.timing.end_times import EndTimes
+from cluster.scheduling.timing.forecast import Forecast, JobHistory
+from cluster.scheduling.timing.precautions import Precautions
 from tests.sim.homes import WIFI, Home
 from tests.sim.rules import always, no, yes
 from tests.sim.scenes import healthy

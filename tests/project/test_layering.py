@@ -32,6 +32,14 @@ LAYERS = {
         base attachment clairvoyance
         core ghostcore
         departure job_ends disk_waits""",
+    "cluster.scheduling": """capacity waiting_groups
+        jobs
+        rules
+        backlog
+        timing
+        scheduler
+        copying
+        racing unrunnable""",
     "node": """advice
         __init__ disk errors futures log loop patterns program terminal text tls
         packed_json remembered version wire
@@ -111,8 +119,8 @@ FEATURE_WORDS = {
     "borrow|pilot|(?<![a-z])lease(?![a-z])": """
         records.encoding records.ended records.lease records.node_properties
         records.record cluster.frames cluster.working.worker
-        cluster.scheduling.eligibility cluster.scheduling.pairing
-        cluster.scheduling.way_choice commands.machines.config commands.verbs
+        cluster.scheduling.rules.eligibility cluster.scheduling.rules.pairing
+        cluster.scheduling.rules.way_choice commands.machines.config commands.verbs
         node.__init__ node.config.node_settings node.contents.confinement
         node.contents.protected node.links.services node.update.__init__
         node.delivery.writers node.kernel.file_calls
@@ -157,7 +165,7 @@ SHORT_LIVED = re.compile(  # modules that no lasting node loads
 # What these do not load at their start, to save memory.
 NOT_LOADED = {
     "ghost": {
-        *("cluster.core", "cluster.scheduling.eligibility"),
+        *("cluster.core", "cluster.scheduling.rules.eligibility"),
         *("commands.adding.enqueue", "comrade"),
         *("node.contents.manifest", "node.workspace.workspace"),
     },

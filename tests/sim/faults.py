@@ -25,8 +25,8 @@ from unittest import mock
 
 from cluster.frames import Processor
 from cluster.replication import replication
+from cluster.scheduling.jobs.streaks import DOUBT_S
 from cluster.scheduling.racing import COPIES_MAX
-from cluster.scheduling.streaks import DOUBT_S
 from cluster.working import pausing
 from cluster.working.pausing import SensorReading
 from commands.following.reasons import reason

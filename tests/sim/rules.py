@@ -16,11 +16,13 @@ from cluster.replication import membership, persistence, replication
 from cluster.replication.membership import Membership
 from cluster.replication.persistence import Persistence
 from cluster.replication.replication import Replication
-from cluster.scheduling import pairing, scheduler, verdicts
+from cluster.scheduling import scheduler
+from cluster.scheduling.jobs import verdicts
+from cluster.scheduling.jobs.verdicts import Verdicts
+from cluster.scheduling.rules import pairing
+from cluster.scheduling.rules.way_choice import WayChoice
 from cluster.scheduling.scheduler import Scheduler
 from cluster.scheduling.unrunnable import UnrunnableTasks
-from cluster.scheduling.verdicts import Verdicts
-from cluster.scheduling.way_choice import WayChoice
 from cluster.working import rival_runs, worker
 from cluster.working.worker import RunKeeper
 from records.purged import Purged

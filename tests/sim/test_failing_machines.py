@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from cluster.scheduling.streaks import DOUBT_S, JOBS_MAX, STREAK
+from cluster.scheduling.jobs.streaks import DOUBT_S, JOBS_MAX, STREAK
 from commands.following import reasons
 from commands.following.held_machines import HeldMachines
 from records.needs import Needs

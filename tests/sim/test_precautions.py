@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.scheduling.precautions import ATTENDED_S
+from cluster.scheduling.timing.precautions import ATTENDED_S
 from records.record import State
 from tests.sim.contents import RATE
 from tests.sim.homes import Home

@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from cluster.scheduling import ranges
+from cluster.scheduling.timing import ranges
 from records.record import RANGE_S, Phase, State
 from tests.sim.homes import WIFI, WIRED, Home
 from tests.sim.scenes import begun, finish

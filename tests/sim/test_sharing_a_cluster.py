@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from cluster.scheduling.countdowns import SAVE_S
+from cluster.scheduling.jobs.countdowns import SAVE_S
 from records.record import State
 from records.submitter import Submitter
 from tests.sim.faults import simulate

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.scheduling import unrunnable
-from cluster.scheduling.verdicts import DOUBTS_MAX
+from cluster.scheduling.jobs.verdicts import DOUBTS_MAX
 from commands.following import reasons
 from records.needs import Needs
 from records.record import NewTask, Phase, State

@@ -60,7 +60,8 @@ USES_FILES = re.compile(
 class Workaround(str, Enum):
     """A departure from the usual way of running a call, by what it avoids.
 
-    All values but the first are blames of the node's cluster/scheduling/verdicts.py.
+    All values but the first are blames of the node's
+    cluster/scheduling/jobs/verdicts.py.
     """
 
     PLAIN_AT_HOME = "a view on the caller's machine"

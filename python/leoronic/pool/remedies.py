@@ -1,8 +1,8 @@
 """Carries out the verdicts on calls that have lacked something, and tells the user.
 
-The node decides (cluster/scheduling/verdicts.py). Each of its blames is a machine or a
-Manner, and holds for the function's other calls too. The node also voids runs itself,
-for dummies, missing programs and withheld files.
+The node decides (cluster/scheduling/jobs/verdicts.py). Each of its blames is a machine
+or a Manner, and holds for the function's other calls too. The node also voids runs
+itself, for dummies, missing programs and withheld files.
 """
 
 from __future__ import annotations

@@ -7,10 +7,10 @@ from functools import partial
 import pytest
 
 from cluster.scheduling import backlog
-from cluster.scheduling.eligibility import HISTORY
-from cluster.scheduling.pairing import Pairing
+from cluster.scheduling.jobs.streaks import DOUBT_S, STREAK
+from cluster.scheduling.rules.eligibility import HISTORY
+from cluster.scheduling.rules.pairing import Pairing
 from cluster.scheduling.scheduler import PATIENCE_S
-from cluster.scheduling.streaks import DOUBT_S, STREAK
 from records.checks import canonical
 from records.encoding import text_of
 from records.needs import File

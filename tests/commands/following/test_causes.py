@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.scheduling.verdicts import ELSEWHERE, Verdicts
+from cluster.scheduling.jobs.verdicts import ELSEWHERE, Verdicts
 from commands.following import causes
 from records.ended import NO_MACHINE
 from records.needs import Needs

@@ -124,7 +124,7 @@ def test_a_ghost_is_preferred_too():
 def test_a_parent_on_the_only_such_core_does_not_wait_forever(tmp_path):
     cluster = Cluster(2, env={"LEORONIC_CORES": "1"})
     program = copy_program(tmp_path / "copy")
-    with (program / "cluster/scheduling/preferring.py").open("a") as file:
+    with (program / "cluster/scheduling/rules/preferring.py").open("a") as file:
         file.write("NESTED_S = 1.0\n")
     for node in cluster.nodes:
         node.program = program

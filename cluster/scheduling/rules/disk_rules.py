@@ -8,7 +8,7 @@ eligibility.py makes rules of these functions.
 
 from __future__ import annotations
 
-from cluster.scheduling.pairing import DISK_MARGIN_BYTES, Pairing
+from cluster.scheduling.rules.pairing import DISK_MARGIN_BYTES, Pairing
 from records.noted_disks import FULL, REACHABLE, WRITTEN
 from records.record import DISK
 

@@ -8,7 +8,7 @@ for the task is decided in fallbacks.py.
 from __future__ import annotations
 
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.verdicts import ANY_VIEW, ELSEWHERE, full_view_on, views_on
+from cluster.scheduling.jobs.verdicts import ANY_VIEW, ELSEWHERE, full_view_on, views_on
 from records.compat import NamedTuple
 from records.needs import Needs
 from records.record import UNRESTRICTED, Checking, Restrictions

@@ -10,11 +10,11 @@ the time left.
 from __future__ import annotations
 
 from cluster.owner import NEVER
-from cluster.scheduling import move_costs
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.early_tasks import EarlyTasks
-from cluster.scheduling.pairing import Pairing, RuleContext
-from cluster.scheduling.speeds import START_S, JobKind, JobSpeeds
+from cluster.scheduling.jobs.early_tasks import EarlyTasks
+from cluster.scheduling.jobs.speeds import START_S, JobKind, JobSpeeds
+from cluster.scheduling.rules.pairing import Pairing, RuleContext
+from cluster.scheduling.timing import move_costs
 from records.compat import NamedTuple
 from records.record import Record
 from records.ways import Way

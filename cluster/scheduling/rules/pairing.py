@@ -9,13 +9,13 @@ from cluster.contents.disk_demand import DiskDemand
 from cluster.contents.inventory import Inventory
 from cluster.contents.traces import Traces
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.job_programs import JobPrograms
-from cluster.scheduling.peaks import Peaks
-from cluster.scheduling.preferring import Preferences
-from cluster.scheduling.speeds import Speeds
-from cluster.scheduling.verdicts import Verdicts
+from cluster.scheduling.jobs.job_programs import JobPrograms
+from cluster.scheduling.jobs.peaks import Peaks
+from cluster.scheduling.jobs.speeds import Speeds
+from cluster.scheduling.jobs.verdicts import Verdicts
+from cluster.scheduling.rules.preferring import Preferences
+from cluster.scheduling.rules.way_choice import NO_VIEWS, choose_way
 from cluster.scheduling.waiting_groups import WaitingGroups
-from cluster.scheduling.way_choice import NO_VIEWS, choose_way
 from records.compat import NamedTuple, Protocol
 from records.needs import File
 from records.record import Content, Record

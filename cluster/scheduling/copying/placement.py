@@ -29,9 +29,13 @@ from typing import Callable
 from cluster.frames import Holding, Order, Presence
 from cluster.owner import NEVER, Owner
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.copy_orders import PAUSE_S, CopyOrders, Urgency
-from cluster.scheduling.lost_inputs import LostInputs
-from cluster.scheduling.prefetch import BUSY_MAX, PrefetchRound, first_with_packs
+from cluster.scheduling.copying.copy_orders import PAUSE_S, CopyOrders, Urgency
+from cluster.scheduling.copying.lost_inputs import LostInputs
+from cluster.scheduling.copying.prefetch import (
+    BUSY_MAX,
+    PrefetchRound,
+    first_with_packs,
+)
 from cluster.scheduling.scheduler import Scheduler
 from records.needs import File
 from records.record import Record, State

@@ -18,11 +18,11 @@ from typing import Iterator, Sequence
 
 from cluster.scheduling.backlog import SCAN
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.copy_orders import CopyOrders, Urgency
-from cluster.scheduling.eligibility import FIT, HISTORY, PROGRAMS, ROOM, SPEED
-from cluster.scheduling.move_costs import absent_packs
-from cluster.scheduling.pairing import Pairing, likeness_of
+from cluster.scheduling.copying.copy_orders import CopyOrders, Urgency
+from cluster.scheduling.rules.eligibility import FIT, HISTORY, PROGRAMS, ROOM, SPEED
+from cluster.scheduling.rules.pairing import Pairing, likeness_of
 from cluster.scheduling.scheduler import CHOICES, Scheduler
+from cluster.scheduling.timing.move_costs import absent_packs
 from cluster.scheduling.waiting_groups import job_for_turns
 from records.needs import File
 from records.record import Record

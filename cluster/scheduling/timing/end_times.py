@@ -16,9 +16,9 @@ from __future__ import annotations
 
 from cluster.frames import Presence
 from cluster.owner import NEVER
-from cluster.scheduling import move_costs
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.eligibility import (
+from cluster.scheduling.jobs.speeds import job_of
+from cluster.scheduling.rules.eligibility import (
     CONDITIONS,
     FAVOUR,
     FIT,
@@ -28,7 +28,9 @@ from cluster.scheduling.eligibility import (
     OPEN,
     ROOM,
 )
-from cluster.scheduling.forecast import (
+from cluster.scheduling.rules.pairing import Pairing, RuleContext, likeness_of
+from cluster.scheduling.timing import move_costs
+from cluster.scheduling.timing.forecast import (
     FASTER,
     Forecast,
     JobHistory,
@@ -36,8 +38,6 @@ from cluster.scheduling.forecast import (
     Outlook,
     RunTime,
 )
-from cluster.scheduling.pairing import Pairing, RuleContext, likeness_of
-from cluster.scheduling.speeds import job_of
 from conditions import ConditionKind
 from records.ended import CauseKind, was_returned
 from records.record import LIVING, UNFINISHED, Phase, Record, Run, State

@@ -19,8 +19,8 @@ Each function returns its objection, or ''. eligibility.py makes rules of them.
 
 from __future__ import annotations
 
-from cluster.scheduling.pairing import Pairing
-from cluster.scheduling.way_choice import CALLER_IS_AWAY, choose_way
+from cluster.scheduling.rules.pairing import Pairing
+from cluster.scheduling.rules.way_choice import CALLER_IS_AWAY, choose_way
 from records.record import FILES, PROGRAMS
 from records.submitter import Submitter
 from records.ways import Way, asks_for_nodes_programs

@@ -29,11 +29,11 @@ from operator import attrgetter
 from typing import Sequence
 
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.disk_rules import awaited_disk, lacks_room_for_result
-from cluster.scheduling.fallbacks import other_programs, unseen_files
-from cluster.scheduling.pairing import Pairing, Rule
-from cluster.scheduling.verdicts import ELSEWHERE, Finding, full_view_on
-from cluster.scheduling.way_choice import NO_VIEWS
+from cluster.scheduling.jobs.verdicts import ELSEWHERE, Finding, full_view_on
+from cluster.scheduling.rules.disk_rules import awaited_disk, lacks_room_for_result
+from cluster.scheduling.rules.fallbacks import other_programs, unseen_files
+from cluster.scheduling.rules.pairing import Pairing, Rule
+from cluster.scheduling.rules.way_choice import NO_VIEWS
 from conditions import CLAIRVOYANT, SELECTING
 from records.digests import is_in_place
 from records.ended import CauseKind, classify, was_returned

@@ -25,8 +25,8 @@ from math import ceil
 from typing import Iterable
 
 from cluster.scheduling.capacity import RangeHistory, Worker
-from cluster.scheduling.eligibility import FIT, HISTORY
-from cluster.scheduling.pairing import Pairing
+from cluster.scheduling.rules.eligibility import FIT, HISTORY
+from cluster.scheduling.rules.pairing import Pairing
 from records.record import LATE, RANGE_S, Phase, Record, Run
 
 LENGTH_MAX, GROWTH = 200, 8

@@ -16,12 +16,12 @@ None of this limits seven-field tasks, or an add that waits for its copies (D10)
 from __future__ import annotations
 
 from cluster.owner import NEVER
-from cluster.scheduling import move_costs
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.eligibility import FIT
-from cluster.scheduling.end_times import LONG_S, EndTimes, is_movable
-from cluster.scheduling.pairing import Pairing, RuleContext
-from cluster.scheduling.spare_room import SpareRoom
+from cluster.scheduling.rules.eligibility import FIT
+from cluster.scheduling.rules.pairing import Pairing, RuleContext
+from cluster.scheduling.timing import move_costs
+from cluster.scheduling.timing.end_times import LONG_S, EndTimes, is_movable
+from cluster.scheduling.timing.spare_room import SpareRoom
 from records.record import Record
 
 CHEAP_SHARE, TRACE_SHARE = 0.01, 0.02  # of a job's time, on each machine

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.scheduling.preferring import CHECK_S, LOOKUP_S, NESTED_S
+from cluster.scheduling.rules.preferring import CHECK_S, LOOKUP_S, NESTED_S
 from conditions import ConditionKind
 from tests.support.fakes.scheduler_bench import Bench
 

@@ -1,6 +1,6 @@
 """Which tasks a failure cancels under --halt."""
 
-from cluster.scheduling import halting
+from cluster.scheduling.jobs import halting
 from records.encoding import text_of
 from records.needs import Needs
 from records.record import NewTask, Phase

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from cluster.scheduling.verdicts import (
+from cluster.scheduling.jobs.verdicts import (
     ANY_VIEW,
     CALLERS_PROGRAMS,
     COPY_AT_HOME,

@@ -5,8 +5,8 @@ from itertools import product
 import pytest
 
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.verdicts import ANY_VIEW, ELSEWHERE, full_view_on
-from cluster.scheduling.way_choice import choose_way
+from cluster.scheduling.jobs.verdicts import ANY_VIEW, ELSEWHERE, full_view_on
+from cluster.scheduling.rules.way_choice import choose_way
 from conditions import Condition
 from records.needs import Needs
 from records.record import Checking, Phase, Restrictions

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Sequence
 
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.pairing import Pairing
+from cluster.scheduling.rules.pairing import Pairing
 from records.compat import NamedTuple
 from records.needs import File
 from records.record import SMALL_BYTES

@@ -1,0 +1,1 @@
+"""Which large inputs are copied to which node, and when. Pure (D6)."""
