@@ -5,7 +5,7 @@ released_face.txt holds the sessions. Each runs in three ways:
     current    the current functions and the current node
     upgraded   a release's functions, loaded in an open shell, and the current node
     released   the release itself, which proves that the session describes it correctly
-               (lab/test_released_sessions.py, since the releases do not change)
+               (lab/setup/test_released_sessions.py, since the releases do not change)
 
 test_released_names.py asks each release what it offers, so that nothing is forgotten.
 """

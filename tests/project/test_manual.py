@@ -2,7 +2,7 @@
 
 The `console` blocks of each page are typed into one bash, in an empty directory, beside
 a node called old1. Line breaks, ids, times and sizes are ignored in the comparison.
-The README's need three machines; see lab/test_readme.py.
+The README's need three machines; see lab/setup/test_readme.py.
 """
 
 import ast

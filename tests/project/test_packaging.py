@@ -1,7 +1,7 @@
 """The wheel, a git URL and the .deb, each installed outside the checkout.
 
 pip fetches the build backend and psutil, so these tests need a package index.
-tests/lab/test_debian.py installs the .deb on a bare system.
+tests/lab/setup/test_debian.py installs the .deb on a bare system.
 """
 
 import os

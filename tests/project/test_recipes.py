@@ -63,7 +63,10 @@ def bash(node, home, folder):
 
 def test_every_recipe_has_a_test():
     names = {"test_" + title.lower().replace(" ", "_") for title in RECIPES}
-    files = (CHECKOUT / f"tests/lab/test_{name}.py" for name in ("guide", "blender"))
+    files = (
+        CHECKOUT / "tests/lab" / name
+        for name in ("setup/test_guide.py", "bare_machines/test_blender.py")
+    )
     on_a_lan = [n for file in files for n in re.findall(r"def (\w+)", file.read_text())]
     assert names and names <= {*globals(), *on_a_lan}
 

@@ -100,7 +100,7 @@ def test_a_node_outside_its_hours_is_paused_and_loads_no_psutil():
 @pytest.mark.slow
 @pytest.mark.skipif(not HAS_PSUTIL, reason="needs psutil")
 def test_a_node_that_yields_is_paused_by_another_program():
-    """lab/test_yielding.py shows that it resumes, which needs an idle machine."""
+    """lab/load/test_yielding.py shows that it resumes, which needs an idle machine."""
     with Member(env={"LEORONIC_YIELD": "on"}) as node:
         with subprocess.Popen(["nice", "yes"], stdout=subprocess.DEVNULL) as other:
             try:

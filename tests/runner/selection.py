@@ -13,13 +13,13 @@ TIERS = "quick", "medium", "slow", "extra", "long"
 # A test of the last two tiers is in the first part that has its tier and a prefix of
 # its id. `tests/run --rest --times` shows when a part has to be divided.
 PARTS = {
-    "ranges": ("extra", "tests/system/test_as_local.py::test_a_line_has_that_result"),
-    "lines": ("extra", "tests/system/test_as_local.py"),
-    "bare": ("extra", "tests/lab/test_views.py"),
+    "ranges": ("extra", "tests/system/ways/test_as_local.py::test_a_line_has_that"),
+    "lines": ("extra", "tests/system/ways/test_as_local.py"),
+    "bare": ("extra", "tests/lab/bare_machines/test_views.py"),
     "lab": ("extra", "tests/lab/"),
     "variants": ("extra", ""),
-    "limits": ("long", "tests/lab/test_large_limits", "tests/lab/test_kept_limits"),
-    "updates": ("long", "tests/lab/test_failing_updates.py"),
+    "limits": ("long", "tests/lab/load/test_large", "tests/lab/load/test_kept"),
+    "updates": ("long", "tests/lab/faults/test_failing_updates.py"),
     "long": ("long", ""),
 }
 # By tier: the parts that have the tests marked `timed`, and run them one at a time.

@@ -41,7 +41,8 @@ END"""
 LATE = """echo >&2; [[ $LEORONIC_NODE != old2* ]] || sleep 3000
 t=$(mktemp -d); seq 3 | sort -r >$t/a; perl -e 'rename shift, "out"' $t/a; rm -r $t
 """
-# All of it would take an hour here. lab/test_32_bits.py sends it both ways.
+# All of it would take an hour here. lab/bare_machines/test_32_bits.py sends it both
+# ways.
 READ_PARTS = """leoronic_map --no-copy \\
  'stat -c %s in; dd if=in bs=1M skip={} count=1 status=none | head -1' -- 2049 4097"""
 PARTS = f"{4100 << 20}\nmark 2049\n{4100 << 20}\nmark 4097\n"

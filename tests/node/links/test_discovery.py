@@ -1,6 +1,6 @@
 """A comrade's links and discovery, with real sockets on 127.0.0.x and a fake clock.
 
-Tests that need several networks use real comrades, in system/test_lan.py.
+Tests that need several networks use real comrades, in system/nodes/test_lan.py.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""Leaving a terminal's cgroup, with stand-ins. lab/test_systemd.py has the real one."""
+"""Leaving a terminal's cgroup, with stand-ins. test_systemd.py has the real one."""
 
 import os
 

@@ -1,7 +1,8 @@
 """The limits of limits.md as bash scripts, tried on a real node under caps.
 
 A case prepares an input of size $N and hands it to a node. `try_at` reports what that
-cost the node. system/test_limits.py runs SMALL, and lab/test_large_limits.py LARGE.
+cost the node. system/nodes/test_limits.py runs SMALL, and lab/load/test_large_limits.py
+LARGE.
 """
 
 import re

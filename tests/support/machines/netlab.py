@@ -563,15 +563,16 @@ def lab():
 def faulty_link(lan, **options):
     """Start a LAN's two comrades so that they can meet only through a faulty proxy.
 
-    The proxy, lab/faulty_link.py, takes `options` and runs on a third machine. Yield a
-    function that counts a word in its log. Afterwards the two can meet directly.
+    The proxy, support/faults/faulty_link.py, takes `options` and runs on a third
+    machine. Yield a function that counts a word in its log. Afterwards the two can meet
+    directly.
     """
     one, other = lan.nodes
     lan.isolate_pair(one, other)
     between = lan.machine()
     one.env["LEORONIC_PEERS"] = between.address
     words = [between.address, other.address, str(PORT), json.dumps(options)]
-    script = str(Path(__file__).parents[2] / "lab" / "faulty_link.py")
+    script = str(Path(__file__).parents[1] / "faults" / "faulty_link.py")
     log = between.top / "proxy log"
     with open(str(log), "wb") as out:
         command = [*between.prefix, sys.executable, script, *words]

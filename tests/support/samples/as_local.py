@@ -1,8 +1,8 @@
 """Command lines that must give the same result through Leoronic as in a local bash.
 
-The lines are in system/as_local.txt and system/own_files.txt. Each runs twice at the
-same path, in a fresh copy of FILES: first locally, and then through a node. The exit
-code, stdout and the resulting tree, from the directory's parent down, must agree.
+The lines are in system/ways/as_local.txt and system/ways/own_files.txt. Each runs twice
+at the same path, in a fresh copy of FILES: first locally, and then through a node. The
+exit code, stdout and the resulting tree, from the directory's parent down, must agree.
 """
 
 import os
@@ -18,7 +18,7 @@ import pytest
 from records.ways import Way
 from tests.support import requires
 
-SYSTEM = Path(__file__).parents[2] / "system"
+SYSTEM = Path(__file__).parents[2] / "system" / "ways"
 # Every seventh line is typed on a ghost's machine. The number shares no factor with the
 # steps by which the tiers choose lines, so each tier has both kinds.
 GHOST_EVERY = 7

@@ -11,7 +11,7 @@ import pytest
 from records.ways import Way
 from tests.support.clusters.every_way import in_ways
 from tests.support.helpers import copy_program
-from tests.system.test_short_tasks import COUNT, NUMBERS, ODD, run_map
+from tests.system.scheduling.test_short_tasks import COUNT, NUMBERS, ODD, run_map
 
 pytestmark = [pytest.mark.slow, in_ways(Way.FULL, Way.LOCAL)]
 

@@ -1,4 +1,4 @@
-"""Jobs on real nodes that differ: a short version of lab/test_unalike_systems.py.
+"""Jobs on real nodes that differ: a short version of test_unalike_systems.py.
 
 The old machines, a comrade and a ghost, see neither the user's directories nor the
 folder with the program `figures`. They claim another release, and the ghost another

@@ -11,8 +11,7 @@ import pytest
 from records.ways import Way
 from tests.support import requires
 from tests.support.clusters.every_way import in_ways
-from tests.system.test_sealed_runs import (
-    SETTINGS_OF_NODES,  # noqa: F401
+from tests.system.scheduling.test_sealed_runs import (
     add_all,
     await_why,
     closed_gate,

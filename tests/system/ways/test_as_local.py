@@ -1,7 +1,7 @@
 """Ordinary command lines give the same result locally and in every way.
 
-support/samples/as_local.py has the comparison. lab/test_views.py runs the same lines on
-machines that have only Python.
+support/samples/as_local.py has the comparison. lab/bare_machines/test_views.py runs the
+same lines on machines that have only Python.
 """
 
 import pytest

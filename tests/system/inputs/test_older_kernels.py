@@ -12,7 +12,7 @@ from tests.support.clusters.large_data import Gate, library, sums
 from tests.support.faults.removable_disks import removable_disk
 from tests.support.helpers import children_of, copy_program
 from tests.support.machines.bare_lan import AS_ON_OLD_KERNEL
-from tests.system.test_inputs_in_place import (
+from tests.system.inputs.test_inputs_in_place import (
     CHANGES,
     DIRECT_BYTES,
     LATER,

@@ -1,6 +1,7 @@
 """Real projects are built and tested in views, with the result of a local bash.
 
-    TESTS_PROJECTS=FOLDER bash tests/run --lab tests/lab/test_real_projects.py
+    TESTS_PROJECTS=FOLDER bash tests/run --lab
+    tests/lab/bare_machines/test_real_projects.py
 
 FOLDER has unpacked projects that build offline with the programs in /usr/bin.
 """

@@ -1,7 +1,7 @@
 """Ghosts on a LAN: lost clairvoyants, pulled cables, shared cores and idle cost.
 
 The ghosts find their comrades by broadcast, and attach to old1, which has the lowest
-address. The cases that need no network faults are in tests/system/test_ghost.py.
+address. The cases that need no network faults are in tests/system/nodes/test_ghost.py.
 """
 
 import json
