@@ -8,7 +8,8 @@ import pytest
 from node import packed_json
 from node.view import entries
 from node.view.directory_index import Scope
-from node.view.server.mirror import Mirror, MirrorSource, Unanswered
+from node.view.server.mirror import Mirror
+from node.view.server.mirror_requests import MirrorSource, Unanswered
 
 LIMIT = 1 << 20
 
@@ -48,7 +49,7 @@ def test_a_listing_over_the_limit_is_denied_except_on_its_own_machine(monkeypatc
         )
         mirror = Mirror(supply, None, (), {})
         with pytest.raises(Unanswered):
-            mirror.names("/")
+            mirror.names.listing("/")
         return mirror.row("/photo 0.jpg")
 
     assert look_up(5000, False) == look_up(6000, True) == row

@@ -41,7 +41,8 @@ from node.view.entries import (
     Denied,
     FileRow,
 )
-from node.view.server.mirror import Mirror, Unanswered
+from node.view.server.mirror import Mirror
+from node.view.server.mirror_requests import Unanswered
 from records.compat import NamedTuple
 
 NOBODY = 65534
@@ -270,13 +271,17 @@ class MountedTrees:
         if request.opcode == Opcode.OPEN:
             return self._open(request.node, inode, privileged.is_set_id(row.mode))
         if request.opcode == Opcode.READDIR:
-            rows = tree.mirror.names(path)[request.first : request.first + NAMES_MAX]
+            rows = tree.mirror.names.listing(path)[
+                request.first : request.first + NAMES_MAX
+            ]
             shown = [
                 (n, self._shown(tree, places.child_of(path, n), r)) for n, r in rows
             ]
             return fuse.names(shown, request.first, request.second)
         if request.opcode == Opcode.IOCTL and request.first == GET_SERVED_VERSION:
-            return fuse.ioctl_result(tree.mirror.version_of(path, callers).encode())
+            return fuse.ioctl_result(
+                tree.mirror.reads.version_of(path, callers).encode()
+            )
         # For OPENDIR, ENOSYS tells the kernel not to ask at all.
         return errno.ENOTTY if request.opcode == Opcode.IOCTL else errno.ENOSYS
 

@@ -17,7 +17,8 @@ from node.view.directory_index import Scope
 from node.view.entries import FileRow
 from node.view.packs.footprint import by_chunk
 from node.view.server import local_programs
-from node.view.server.mirror import Mirror, MirrorSource
+from node.view.server.mirror import Mirror
+from node.view.server.mirror_requests import MirrorSource
 from node.view.trace_file import TraceFile, write_trace
 from records.compat import NamedTuple
 
@@ -66,12 +67,12 @@ class Coverage:
 
     def _new_gaps(self, mirror: Mirror, trace: TraceFile | None) -> Iterator[bool]:
         read, seen, listed = before = self._compared.get(mirror, (0, 0, 0))
-        now = len(mirror.read_files), len(mirror.seen), len(mirror.listed)
+        now = len(mirror.reads.files), len(mirror.names.seen), len(mirror.names.listed)
         if now == before:
             return
         self._compared[mirror] = now
-        for path, row in islice(mirror.read_files.items(), read, None):
-            if path in mirror.inputs:  # These are copied by plan.
+        for path, row in islice(mirror.reads.files.items(), read, None):
+            if path in mirror.reads.inputs:  # These are copied by plan.
                 continue
             key = entries.version_key(path, row)
             is_data = not self._scope.is_program(path)
@@ -81,12 +82,16 @@ class Coverage:
                 yield is_data
         if trace is None:
             return
-        paths = (p for p in islice(mirror.seen, seen, None) if p not in mirror.points)
+        paths = (
+            p
+            for p in islice(mirror.names.seen, seen, None)
+            if p not in mirror.names.points
+        )
         unknown = [path for path in paths if not trace.knows(path)]
         for path in filter(trace.is_unexamined, unknown):
             yield not self._scope.is_program(path)
         folders = {os.path.dirname(path) for path in unknown}
-        for folder in folders.union(islice(mirror.listed, listed, None)):
+        for folder in folders.union(islice(mirror.names.listed, listed, None)):
             if folder not in trace.folders:
                 is_inside = places.is_within(folder, self._scope.directory)
                 yield is_inside and not self._scope.is_program(folder)
@@ -98,7 +103,7 @@ class Tracing:
     def __init__(self, mirrors: Sequence[Mirror], source: MirrorSource) -> None:
         self._mirrors = mirrors
         self._source = source
-        self._absences = [mirror.absences for mirror in mirrors]
+        self._absences = [mirror.chunks.absences for mirror in mirrors]
         self._files: list[TracedFile] = []
         self._planned: set[tuple[str, int]] = set()  # paths and numbers of chunks
         self._steps: list[tuple[TracedFile, list[int]]] = []
@@ -114,14 +119,14 @@ class Tracing:
         size = 0.0
         for (mirror, path, row), numbers in self._steps:
             is_here = local_programs.may_have(path, row.size)
-            lacking = 0 if is_here else len(mirror.lacking(path, row, numbers))
+            lacking = 0 if is_here else len(mirror.chunks.lacking(path, row, numbers))
             chunks = lacking + REUSED_SHARE * (len(numbers) - lacking)
             size += chunks * min(entries.CHUNK_BYTES, row.size)
         return int(size)
 
     def fetch_more(self) -> bool:
         """Ask for further chunks; return False if none is left. Raises OSError."""
-        if self._absences != [mirror.absences for mirror in self._mirrors]:
+        if self._absences != [mirror.chunks.absences for mirror in self._mirrors]:
             raise OSError("the caller does not answer")
         if not self._steps:  # Tasks may have read more meanwhile.
             self._plan()
@@ -129,22 +134,24 @@ class Tracing:
         asked = 0
         while self._steps and asked < STEP_CHUNKS:
             (mirror, path, row), numbers = self._steps.pop()
-            asked += len(mirror.lacking(path, row, numbers))
-            mirror.fetch(path, row, numbers)
+            asked += len(mirror.chunks.lacking(path, row, numbers))
+            mirror.chunks.fetch(path, row, numbers)
         return has_more
 
     def _plan(self) -> None:
         read = (
             TracedFile(m, *each)
             for m in self._mirrors
-            for each in m.read_files.items()
-            if each[0] not in m.inputs
+            for each in m.reads.files.items()
+            if each[0] not in m.reads.inputs
         )
         program_bytes = data_bytes = 0
         self._files = []
         for file in sorted(read, key=lambda file: file.row.size):
             # A pack may have supplied these, and it has no whole chunks.
-            numbers = [n for n, _ in by_chunk(file.mirror.touched.get(file.path, 0))]
+            numbers = [
+                n for n, _ in by_chunk(file.mirror.reads.touched.get(file.path, 0))
+            ]
             if self._source.scope.is_program(file.path):
                 program_bytes += file.row.size
                 if program_bytes <= PROGRAM_BYTES_MAX:
@@ -167,10 +174,10 @@ class Tracing:
         for mirror in self._mirrors:
             # The kernel does not ask again for what it has listed for an earlier job.
             folders.update(
-                (path, dict(rows[2:])) for path, rows in mirror.listed.items()
+                (path, dict(rows[2:])) for path, rows in mirror.names.listed.items()
             )
-            folders.update(mirror.folders)
-            seen.update(mirror.seen)
+            folders.update(mirror.names.folders)
+            seen.update(mirror.names.seen)
         try:
             write_trace(target, folders, seen, self._chunks())
         except (OSError, OverLimit):
@@ -184,6 +191,8 @@ class Tracing:
         for mirror, path, row in self._files:
             key = entries.version_key(path, row)
             for name in (f"{key}.{number}" for number in range(row.chunks)):
-                stored = b"" if earlier and earlier.has(name) else mirror.stored(name)
+                stored = (
+                    b"" if earlier and earlier.has(name) else mirror.chunks.stored(name)
+                )
                 if stored:
                     yield name, stored

@@ -34,7 +34,8 @@ from node.view.directory_index import DirectoryIndex, Scope, read_index
 from node.view.entries import CHANGED, CHUNK_BYTES, FOREIGN, Denied
 from node.view.packs.footprint import PAGE_BYTES, WINDOW_PAGES, Footprint
 from node.view.packs.pack_file import PackedPages
-from node.view.server.mirror import Mirror, MirrorSource, OnAnswer
+from node.view.server.mirror import Mirror
+from node.view.server.mirror_requests import MirrorSource, OnAnswer
 from node.view.server.mount_plan import MountPlan, MountPlanner, NodeFolders
 from node.view.server.mounted_trees import MountedTrees, ShownTree
 from node.view.server.open_files import OpenFiles
@@ -116,9 +117,9 @@ class ViewJob:
         for path, (file, offset) in stored.items():
             full = places.child_of(self.index.scope.directory, path)
             if offset == entries.AT_CALLER:
-                self.mirrors[0].inputs[full] = file
+                self.mirrors[0].reads.inputs[full] = file
             else:
-                self.mirrors[0].lent[full] = file, entries.whole(offset)
+                self.mirrors[0].reads.lent[full] = file, entries.whole(offset)
 
     def mostly_read(self, paths: Iterable[str]) -> dict[str, str]:
         """Return those of some inputs that are worth a copy, with their versions."""
@@ -127,11 +128,11 @@ class ViewJob:
         found = {}
         for path in paths:
             full = places.child_of(top, path)
-            row = mirror.read_files.get(full)
+            row = mirror.reads.files.get(full)
             before = self._served.get(path, 0)
             if row is None or before is None:
                 continue
-            size = self._served[path] = mirror.served_bytes(full)
+            size = self._served[path] = mirror.reads.served_bytes(full)
             if (
                 size - before > ONE_RUN_SHARE * row.size
                 or size > ALL_RUNS_SHARE * row.size
@@ -143,10 +144,10 @@ class ViewJob:
     def expect(self, usage: str, folders: set[str]) -> None:
         """Ask for the listings that its programs will probably need."""
         inside = {f for f in folders if places.is_within(f, self.index.scope.directory)}
-        self.mirrors[0].expect(inside)
+        self.mirrors[0].names.expect(inside)
         if self.machine is not None and usage not in self.machine.usages:
             self.machine.usages.add(usage)
-            self.machine.mirror.expect(folders - inside)
+            self.machine.mirror.names.expect(folders - inside)
 
     def report_use(self, usage: object) -> None:
         """After a success, tell the caller which further pages the job has used.
@@ -159,7 +160,7 @@ class ViewJob:
         is_first = self.is_cold and self.successes == 1
         used = Footprint(is_exact=is_first and not self.source.is_foreseen)
         for mirror in self.mirrors:
-            mirror.add_use_to(used)
+            mirror.reads.add_use_to(used)
         if used.files:
             request = {"ask": "used", "usage": usage, "used": used.encode()}
             self.source.ask({**request, "series": self.series}, lambda head, body: None)
@@ -466,7 +467,7 @@ class ViewServer:
         if job.series and job.series == earlier.series:
             job.successes = earlier.successes
         else:
-            mirror.add_use_to(Footprint())  # Discard the other job's use.
+            mirror.reads.add_use_to(Footprint())  # Discard the other job's use.
 
         def on_answer(answer: Head, body: bytes) -> None:
             with suppress(KeyError, OSError):
@@ -506,7 +507,7 @@ class ViewServer:
             else:
                 is_alike = (scope, job.plan.points) == (other, each.plan.points)
             is_idle = not (mirror.is_fetching or mirror in awaited)
-            if is_alike and is_idle and len(mirror.seen) <= CHECKED_MAX:
+            if is_alike and is_idle and len(mirror.names.seen) <= CHECKED_MAX:
                 return each
         return None
 
@@ -526,9 +527,9 @@ class ViewServer:
         if machine is not None:
             job.machine = machine
             job.mirrors.append(machine.mirror)
-            if not machine.mirror.seen:
+            if not machine.mirror.names.seen:
                 first = map(places.descent, _first_folders(job.index.scope))
-                machine.mirror.expect({"/"}.union(*first))
+                machine.mirror.names.expect({"/"}.union(*first))
         waiting = job.waiting or []
         job.waiting = None
         for answer in waiting:

@@ -23,7 +23,8 @@ from node.view.packs.library import PackLibrary
 from node.view.packs.pack_file import parse_table
 from node.view.packs.sampling import Sampler
 from node.view.packs.usages import Usage
-from node.view.server.mirror import Mirror, MirrorSource, Unanswered
+from node.view.server.mirror import Mirror
+from node.view.server.mirror_requests import MirrorSource, Unanswered
 from node.view.server.tracing import Tracing
 from node.view.trace_file import TraceFile
 from node.view.view_frames import split_message
@@ -131,7 +132,7 @@ def test_only_whole_pages_of_the_current_version_are_handed_to_the_kernel(caller
     spans = [(at, 2 * PAGE_BYTES) for at in STARTS]
     spans += [(at + 3 * PAGE_BYTES, PAGE_BYTES) for at in STARTS[:-1]]
     assert dict(pieces) == {at: data[at : at + size] for at, size in spans}
-    assert path in mirror.read_files  # for the trace, and for --resume
+    assert path in mirror.reads.files  # for the trace, and for --resume
     caller.install("env/library")
     assert not list(mirror.packed(path, indexing.row_at(path)))
 
@@ -208,7 +209,7 @@ def test_a_sample_has_the_programs_of_a_session_but_not_those_of_its_leader(call
 def test_modules_come_with_their_siblings_which_do_not_count_for_resume(caller):
     modules = [caller.install(f"env/{n}.py", size=500) for n in range(5)]
     mirror = caller.mirror(())
-    mirror.expect([str(caller.top / "env")])
+    mirror.names.expect([str(caller.top / "env")])
     check_reads(mirror, modules[0], [0])
     caller.asked.clear()
     check_reads(mirror, modules[1], [0])

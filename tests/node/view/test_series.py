@@ -19,7 +19,8 @@ from node.view.caller.file_source import FileSource, SourceSite
 from node.view.caller.kept_versions import KeptVersions
 from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import ROWS_AT_ONCE, pack_index, parse_index
-from node.view.server.mirror import Mirror, MirrorSource, Unanswered
+from node.view.server.mirror import Mirror
+from node.view.server.mirror_requests import MirrorSource, Unanswered
 from node.view.view_frames import split_message
 
 TICK_S = 0.02

@@ -13,7 +13,9 @@ from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.file_source import FileSource, SourceSite
 from node.view.caller.kept_versions import KeptVersions
 from node.view.chunk_cache import ChunkCache
-from node.view.server.mirror import LOOKUPS_MAX, Mirror, MirrorSource, Unanswered
+from node.view.entries import LOOKUPS_MAX
+from node.view.server.mirror import Mirror
+from node.view.server.mirror_requests import MirrorSource, Unanswered
 from node.view.server.tracing import Coverage
 from node.view.trace_file import TraceFile, write_trace
 from node.view.view_frames import split_message
@@ -63,7 +65,9 @@ def test_one_lookup_reads_one_status(huge, monkeypatch):
     monkeypatch.setattr(indexing, "row_at", lambda p: paths.append(p) or row_at(p))
     assert (huge.row("absent"), huge.row(7)) == (None, row_at(f"{huge.top}/7"))
     assert len(paths) <= 2
-    assert bool(huge.mirror.folders) == bool(huge.job), "only a trace needs the names"
+    assert bool(huge.mirror.names.folders) == bool(huge.job), (
+        "only a trace needs the names"
+    )
 
 
 def test_many_lookups_take_few_requests(huge):
@@ -94,7 +98,9 @@ def test_the_target_of_a_link_with_a_credentials_name_is_withheld(huge):
 def test_a_trace_does_not_cover_a_name_that_it_has_not_examined(tmp_path):
     huge = HugeFolder(tmp_path, "job")
     huge.row(7)
-    write_trace(str(tmp_path / "trace"), huge.mirror.folders, huge.mirror.seen, ())
+    write_trace(
+        str(tmp_path / "trace"), huge.mirror.names.folders, huge.mirror.names.seen, ()
+    )
     trace, coverage = TraceFile(str(tmp_path / "trace")), Coverage(huge.scope)
     huge.row("absent")
     assert not coverage.gaps([huge.mirror], trace).has_data

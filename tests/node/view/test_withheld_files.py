@@ -34,7 +34,8 @@ from node.view.caller.file_source import FileSource, SourceSite
 from node.view.caller.kept_versions import KeptVersions
 from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import OuterScope, parse_index, read_index
-from node.view.server.mirror import Mirror, MirrorSource
+from node.view.server.mirror import Mirror
+from node.view.server.mirror_requests import MirrorSource
 from node.view.view_frames import split_message
 from node.view.worker.known_jobs import KnownJob
 from node.view.writes.upper_layers import complete_folders
@@ -328,9 +329,9 @@ def test_a_view_at_home_neither_caches_nor_traces_a_secret(home, name, is_kept):
     )
     cache, row = ChunkCache(job.state), indexing.row_at(path)
     mirror, chunk = Mirror(supply, cache, (), {}), entries.version_key(path, row) + ".0"
-    mirror.fetch(path, row, [0])
+    mirror.chunks.fetch(path, row, [0])
     assert mirror.read(path, row, 0, 99).decode() == f"<{name}>"
-    assert cache.has(chunk) == bool(mirror.stored(chunk)) == is_kept
+    assert cache.has(chunk) == bool(mirror.chunks.stored(chunk)) == is_kept
 
 
 def test_a_nested_job_is_filtered_by_the_machine_that_has_the_files(home):

@@ -8,8 +8,9 @@ from node.view import entries
 from node.view.caller.indexing import row_at
 from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import Scope
-from node.view.entries import AWAY, WITHHELD, Denied, FileRow
-from node.view.server.mirror import FOLDER, Mirror, MirrorSource, Unanswered
+from node.view.entries import AWAY, FOLDER, WITHHELD, Denied, FileRow
+from node.view.server.mirror import Mirror
+from node.view.server.mirror_requests import MirrorSource, Unanswered
 
 FILE = FileRow(0o100644, 5)
 
