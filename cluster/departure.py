@@ -389,7 +389,7 @@ def _loses_packages(pairing: Pairing) -> bool:
     Without a trace, a Python task tries the node's packages, and may well fail.
     """
     submitter = pairing.remote_submitter
-    needs_packages = submitter is not None and submitter.runs_clients_python
+    needs_packages = submitter is not None and submitter.is_pool
     is_cut_off = needs_packages and pairing.choice is CALLER_IS_AWAY
     return is_cut_off and pairing.context.programs.used_by(pairing.record).has_callers
 

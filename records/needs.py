@@ -180,9 +180,7 @@ class Needs(NamedTuple):
         if submitter is None or conditions or self.at_most or self.resources:
             return False
         uses_nodes_programs = submitter.programs == NODE or submitter.foreign
-        return submitter.serves_views and not (
-            submitter.runs_singly or uses_nodes_programs
-        )
+        return submitter.serves_views and not (submitter.is_pool or uses_nodes_programs)
 
     @property
     def worker_conditions(self) -> tuple[Condition, ...]:

@@ -575,11 +575,7 @@ class Record:
     def may_move_for_memory(self) -> bool:
         """Return whether a run that runs out of memory is repeated, alone."""
         submitter = self.needs.submitter
-        if (
-            submitter is None
-            or submitter.is_judged_by_client
-            or not submitter.may_repeat
-        ):
+        if submitter is None or submitter.is_pool or not submitter.may_repeat:
             return False
         return not self.has_run_out_of_memory()
 

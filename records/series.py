@@ -12,11 +12,6 @@ from records.record import Record
 def series_of(record: Record) -> str:
     """Return what the tasks of a series have in common, or ''."""
     submitter = record.needs.submitter
-    if (
-        record.label
-        or submitter is None
-        or submitter.runs_singly
-        or submitter.is_nested
-    ):
+    if record.label or submitter is None or submitter.is_pool or submitter.is_nested:
         return ""
     return f"{submitter.node} {submitter.usage}" if submitter.usage else ""

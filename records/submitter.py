@@ -67,7 +67,11 @@ class Submitter(NamedTuple):
     # clock.
     listed_us: int = 0
     is_nested: bool = False  # The task was added by another task, from inside a view.
-    is_pool: bool = False  # A Python pool added the task; see the properties below.
+    # A Python pool added the task, and is its client. The task runs that client's
+    # Python and traces its own processes, so the node cannot trace or seal it, and it
+    # is never in a range or a series. The client writes its conditions, decides what a
+    # failure means, and adds to the job over time.
+    is_pool: bool = False
     is_plain_at_home: bool = False  # On the submitter, the task runs without a view.
     # The paths that were missed by the pool's workers which this task replaces.
     missed: tuple[str, ...] = ()
@@ -101,14 +105,6 @@ class Submitter(NamedTuple):
     # time. --mirror then removes nothing.
     reads_unkept_status: bool = False
 
-    # The tasks of a Python pool differ from a shell's in the following properties.
-    # Other modules ask for these, and never for `is_pool`.
-
-    @property
-    def runs_singly(self) -> bool:
-        """Whether it is never part of a range or a series, and gets no sealed copy."""
-        return self.is_pool
-
     @property
     def is_open_ended(self) -> bool:
         """Whether it runs for as long as its client sends it work.
@@ -116,38 +112,6 @@ class Submitter(NamedTuple):
         Its length then says nothing about its machine, and it needs its caller.
         """
         return self.is_pool and not self.wants_trace
-
-    @property
-    def is_judged_by_client(self) -> bool:
-        """Whether its client decides what a failure means, and adds a new task."""
-        return self.is_pool
-
-    @property
-    def monitors_itself(self) -> bool:
-        """Whether it traces its own processes.
-
-        It then notices missing files, illegal instructions and set-id programs. The
-        node cannot trace it too, nor filter its system calls.
-        """
-        return self.is_pool
-
-    @property
-    def runs_clients_python(self) -> bool:
-        """Whether it runs its client's interpreter and packages, not a command."""
-        return self.is_pool
-
-    @property
-    def has_generated_conditions(self) -> bool:
-        """Whether its conditions come from its client, and only choose machines."""
-        return self.is_pool
-
-    @property
-    def has_open_job(self) -> bool:
-        """Whether its client adds to its job over time.
-
-        More tasks are then likely, and a later one may replace an earlier one's result.
-        """
-        return self.is_pool
 
     def is_at(self, lasting_id: str, site: str) -> bool:
         """Return whether a node is the submitter, or sees the same files."""

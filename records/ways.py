@@ -52,7 +52,7 @@ def asks_for_nodes_programs(needs: Needs, submitter: Submitter) -> bool:
     if submitter.programs:
         return submitter.programs == NODE
     # A device needs the node's drivers.
-    is_chosen = bool(needs.worker_conditions) and not submitter.has_generated_conditions
+    is_chosen = bool(needs.worker_conditions) and not submitter.is_pool
     return is_chosen or bool(needs.resources or submitter.foreign)
 
 
@@ -67,7 +67,7 @@ def direct_runs(record: Record) -> list[Run]:
     Unlike all other writes, these stay even if the run does not count.
     """
     submitter = record.needs.submitter
-    if submitter is None or submitter.is_judged_by_client:
+    if submitter is None or submitter.is_pool:
         return []
     if not (
         record.needs.targets or submitter.above or submitter.home or submitter.paths

@@ -215,8 +215,8 @@ class ResultDeliveries:
             task=record.root,
             key=record.key,
             task_order=record.order,
-            # A later task of an open job may replace an earlier one's results.
-            job="" if submitter and submitter.has_open_job else record.label,
+            # A later task of a pool may replace an earlier one's results.
+            job="" if submitter and submitter.is_pool else record.label,
             after=self._core().handed_on(record).roots,
             added_ns=int(record.added * 1e9),
             succeeded=run.is_good,

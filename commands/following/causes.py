@@ -13,6 +13,7 @@ from commands.following import reasons
 from commands.following.lookup import title
 from commands.following.task_list import TaskList
 from commands.port.call import Call
+from commands.port.terms import SHELL_TERMS, Terms
 from commands.port.wording import counted, lacking, listed
 from leoronic.shared.credentials import has_known_name
 from records.ended import CauseKind, classify
@@ -127,7 +128,7 @@ def next_step(core: Core, group: Sequence[Record]) -> str:
     if _has_no_machine(record):
         if findings is not None and ELSEWHERE in findings.avoided:
             advice = f"Drop the options that rule out {record.adder}"
-            return advice + sending_advice(core, record)
+            return advice + sending_advice(core, record, SHELL_TERMS)
         if submitter.needs_view:
             return _advice_without_view(submitter)
         return "Install what is missing, or allow more machines"
@@ -154,24 +155,24 @@ def _advice_for_void(evidence: Evidence, submitter: Submitter) -> str:
         return f"Use a newer machine, or {reasons.FOR_OLD_PROCESSORS}"
     if evidence.void and not submitter.may_repeat:
         again = "Drop --retries 0, so that it can run again with what it lacked"
-        return again + _advice_to_send(evidence.void)
+        return again + _advice_to_send(evidence.void, SHELL_TERMS)
     if submitter.needs_view and _LIMIT.fullmatch(evidence.void):
         return _advice_without_view(submitter)
     return ""
 
 
-def sending_advice(core: Core, record: Record) -> str:
+def sending_advice(core: Core, record: Record, terms: Terms) -> str:
     """Return a further sentence if a file that was not sent keeps a job at home."""
     findings = core.scheduler.verdicts.findings(record)
     finding = findings.avoided.get(ELSEWHERE) if findings else None
-    return _advice_to_send(finding.void) if finding else ""
+    return _advice_to_send(finding.void, terms) if finding else ""
 
 
-def _advice_to_send(void: str) -> str:
+def _advice_to_send(void: str, terms: Terms) -> str:
     unsent = _UNSENT.fullmatch(void)
     if unsent:
-        return f". To send it, add: --send {_as_word(unsent[1])}"
-    return f". {_remedy_for_move(void)}" if _WITHHELD.fullmatch(void) else ""
+        return f". To send it, add: {terms.send} {_as_word(unsent[1])}"
+    return f". {_remedy_for_move(void, terms)}" if _WITHHELD.fullmatch(void) else ""
 
 
 def _advice_without_view(submitter: Submitter) -> str:
@@ -185,7 +186,7 @@ def _has_no_machine(record: Record) -> bool:
     return classify(record.given_up) is CauseKind.NO_MACHINE
 
 
-def _moved(blame: str, finding: Finding, home: str) -> str:
+def _moved(blame: str, finding: Finding, home: str, terms: Terms) -> str:
     if blame == ANY_VIEW:
         return f"the job ran on copies of your files: {finding.void}"
     if classify(finding.void) is CauseKind.TOO_OLD:
@@ -193,11 +194,11 @@ def _moved(blame: str, finding: Finding, home: str) -> str:
         return f"{what}. To use that machine, {reasons.FOR_OLD_PROCESSORS}"
     if blame != ELSEWHERE:
         return f"{finding.node} cannot use your programs for this job: {finding.void}"
-    remedy = _remedy_for_move(finding.void)
+    remedy = _remedy_for_move(finding.void, terms)
     return f"the job was moved to {home}: {finding.void}" + (remedy and ". " + remedy)
 
 
-def _remedy_for_move(void: str) -> str:
+def _remedy_for_move(void: str, terms: Terms) -> str:
     withheld = _WITHHELD.fullmatch(void)
     changed = _CHANGED.fullmatch(void)
     if withheld:
@@ -205,13 +206,15 @@ def _remedy_for_move(void: str) -> str:
         cache = re.match(r"~/\.cache/[^/]+", withheld[1])
         if cache and not has_known_name(path):  # A model has many files.
             path = cache[0]
-        return f"To let other machines read it, add: --send {_as_word(path)}"
-    if changed and not re.match(r"~/\.|/(?:usr|opt)/", changed[1]):
+        return f"To let other machines read it, add: {terms.send} {_as_word(path)}"
+    is_data = changed and not re.match(r"~/\.|/(?:usr|opt)/", changed[1])
+    if is_data and terms.has_command_line:
         return (
             "To use other machines, remove old results first, or start the job in a "
             "directory that contains them"
         )
-    return "To use other machines, add: --programs node" if "set-id" in void else ""
+    remedy = f"To use other machines, add: {terms.nodes_programs}"
+    return remedy if "set-id" in void else ""
 
 
 def _as_word(path: str) -> str:
@@ -248,7 +251,7 @@ class Avoidances:
                     known = lacks.get(finding.lack, [])
                     lacks[finding.lack] = sorted({*known, *names})
                 elif finding.void:
-                    checked[_moved(blame, finding, home)] = None
+                    checked[_moved(blame, finding, home, self._call.terms)] = None
                 else:
                     where = f"{listed(names, MACHINES_SHOWN)} ({finding.sign})"
                     text = f"the job works on {home} but fails on {where}"

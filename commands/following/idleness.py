@@ -225,7 +225,7 @@ def _objection(core: Core, pairing: Pairing, rule: Rule) -> IdleReason:
     submitter = pairing.needs.submitter or Submitter()
     if rule is eligibility.UNSEEN_FILES and not submitter.server:
         return IdleReason(f"lacks your files ({text})", "lacks your files")
-    if rule is eligibility.CONDITIONS and not submitter.has_generated_conditions:
+    if rule is eligibility.CONDITIONS and not submitter.is_pool:
         return IdleReason(f"was ruled out ({text})", "ruled out")
     if text.startswith(_IT_LACKS):
         return _lacks([text[len(_IT_LACKS) :]])

@@ -61,10 +61,7 @@ class ProgramNotes:
         caller = call.core.scheduler.caller_of(record)
         if not (submitter and caller and caller.writer == own_writer(call)):
             return []
-        if (
-            len(call.core.queue.labels.get(label, ())) < 2
-            or submitter.runs_clients_python
-        ):
+        if len(call.core.queue.labels.get(label, ())) < 2 or submitter.is_pool:
             return []
         from commands.software.replaced import replaced_programs  # Few waits need it.
 

@@ -121,7 +121,7 @@ class Progress:
             why = reasons.unequipped(core, record) or reasons.too_large(core, record)
             if why:
                 self._has_explained = True
-                why += sending_advice(core, record)
+                why += sending_advice(core, record, self._call.terms)
                 self._call.err(f"{title(record)} waits for another machine. {why}")
                 return
 

@@ -17,7 +17,7 @@ from commands.following.awaited_disks import DiskAwaited
 from commands.following.printing import STDOUT, print_so_far
 from commands.following.task_list import TaskList
 from commands.inputs.choosing import choose_in_batches
-from commands.pool.pool_terms import in_pools_terms
+from commands.pool.pool_terms import POOL_TERMS
 from commands.pool.staged_inputs import store_staged
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import IdTaken, Refused, invalid_argument, parse_seconds
@@ -179,7 +179,7 @@ async def results(call: Call) -> None:
     core = call.core
     name = "".join(call.parse(0, 1)[1])
     awaited: dict[str, Record] = {}
-    call.reword = in_pools_terms
+    call.terms = POOL_TERMS
     try:
         while True:
             version = core.queue.version

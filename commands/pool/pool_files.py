@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from commands.following import lookup
-from commands.pool.pool_terms import in_pools_terms
+from commands.pool.pool_terms import POOL_TERMS
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import Refused
 from node.contents.delivery_notes import split_outside, split_report
@@ -29,7 +29,7 @@ async def pool_collect(call: Call) -> None:
         raise Refused(f"the files of {name} can be collected only at its end")
     paths, report = found
     notes, removal = split_report(report)
-    texts = filter(None, map(in_pools_terms, [split_outside(notes)[0], removal]))
+    texts = filter(None, map(POOL_TERMS.of_stored, [split_outside(notes)[0], removal]))
     call.put("L", json.dumps({"paths": list(paths), "notes": list(texts)}))
 
 

@@ -23,6 +23,7 @@ from commands.port.channel import BUFFER_BYTES, Channel
 from commands.port.columns import cut, width_of
 from commands.port.errors import UsageError
 from commands.port.role import Role
+from commands.port.terms import SHELL_TERMS
 from commands.port.wording import quoted
 from leoronic.shared.tree import view_root
 from node.futures import NEVER, Event, LoopFuture, from_callback
@@ -100,7 +101,7 @@ class Call:
         self.ghost = channel.ghost  # the id of the ghost that the caller is at, or ""
         self.width = self.caller.columns if self.caller.is_terminal(1) else 0
         self.bookmark = Bookmark()
-        self.reword: Callable[[str], str] = str  # for its messages; '' drops one
+        self.terms = SHELL_TERMS  # in which its messages give advice
         self.tags_lines = False  # --tag, for the outputs of tasks that it prints
         self._respeller = self.caller.respeller
         self._outbox = channel.outbox
@@ -177,7 +178,6 @@ class Call:
     def err(self, text: str) -> None:
         """Print a message on stderr."""
         width = self.caller.message_width
-        text = self.reword(text)
         for line in self._respeller.message(_message(text), width) if text else ():
             self.put("E", line)
 

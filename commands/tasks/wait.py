@@ -416,7 +416,7 @@ class Notes:
         that the call does not pass for a success.
         """
         self._avoidances.report()
-        if self._outside:
+        if self._outside and self._call.terms.has_command_line:  # A script expects it.
             more = self._outside_count - len(self._outside)
             paths = ", ".join(self._outside)
             if more:
@@ -450,7 +450,7 @@ class Notes:
             self._call.err(f"the error above is from {name}")
         if _errors_of(record):
             self._errors.add(_errors_of(record))
-        notes, removal = split_report(record.brought)
+        notes, removal = split_report(self._call.terms.of_stored(record.brought))
         notes, paths, more = split_outside(notes)
         paths = [path for path in paths if path not in self._outside]
         self._outside = [*self._outside, *paths][:LISTED_MAX]

@@ -10,6 +10,12 @@ REMOVAL = "the task removed "  # begins the last note, which a call prints only 
 WROTE_OUTSIDE = "outside the directory, it wrote "  # begins the first note
 COLLISION = "{path} was written by another task; this result is in {other}"
 BACKED_UP = "{path} was replaced; the previous version is in {other}"
+# `wait` knows only bash's own children. Descriptor 9 reaches all that they start too.
+TO_WAIT_FOR_THEM = "To wait for them, write: set -o pipefail; ( COMMAND ) 9>&1 | cat"
+LEFT_RUNNING = (
+    "background processes were stopped, so their results may be incomplete. "
+    + TO_WAIT_FOR_THEM
+)
 SEPARATOR = "; "
 LISTED_MAX = 3  # names in one note
 PATH_CHARS = 120

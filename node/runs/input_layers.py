@@ -91,7 +91,7 @@ class InputLayers:
     ) -> InputLayers | None:
         """Return layers for the first of some tasks, and those that can share them."""
         submitter = tasks[0].needs.submitter
-        if submitter is None or submitter.runs_singly or not tasks[0].label:
+        if submitter is None or submitter.is_pool or not tasks[0].label:
             return None
         # Its own programs would have to be examined; see missing_programs.py.
         if submitter.runs_files and not way.has_callers_programs:

@@ -10,6 +10,7 @@ import os
 import time
 from typing import Sequence
 
+from node.contents.delivery_notes import LEFT_RUNNING
 from node.loop import Loop
 from node.running.disks import FRESH_S, FULL, NO_SPACE, DiskWatch, describe
 from node.running.execution import Execution
@@ -24,11 +25,6 @@ from records.ended import DELETED, OUT_OF_ROOM, Ended, Lack, Void
 from records.record import NO_CONTENT, Content, Record
 from records.units import format_size
 
-# `wait` knows only bash's own children. Descriptor 9 reaches all that they start too.
-LEFT_RUNNING = (
-    "background processes were stopped, so their results may be incomplete. "
-    "To wait for them, write: set -o pipefail; ( COMMAND ) 9>&1 | cat"
-)
 PARENT_LOST = "the parent process of its range has ended"
 
 
@@ -286,8 +282,7 @@ def _with_evidence(ended: Ended, collected: CollectedRun, other_build: str) -> E
 def _is_room_judged(record: Record) -> bool:
     """Return whether a full disk voids a task's runs. Others cannot be undone."""
     submitter = record.needs.submitter
-    is_clients = submitter is not None and submitter.is_judged_by_client
-    return record.needs.has_workspace and not is_clients
+    return record.needs.has_workspace and not (submitter and submitter.is_pool)
 
 
 def _says_full(ending: EndingRun) -> bool:

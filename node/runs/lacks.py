@@ -135,9 +135,7 @@ def _lack_of_version(path: str, text: str, record: Record, scope: Scope) -> Lack
     on the caller's machine. A client that judges its tasks adds a new one instead.
     """
     submitter = record.needs.submitter
-    if is_within(path, scope.directory) or (
-        submitter and submitter.is_judged_by_client
-    ):
+    if is_within(path, scope.directory) or (submitter and submitter.is_pool):
         return Lack.VERSION
     is_repeated = any(run.evidence.void == text for run in record.runs.values())
     return Lack.HOME if scope.is_data(path) or is_repeated else Lack.SERVER

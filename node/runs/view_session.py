@@ -69,7 +69,7 @@ class ViewSession:
         self.caller = submitter.node if submitter else ""
         self.compiles = submitter is not None and submitter.lacks_neighbours
         self._may_gain_rights = not (
-            submitter and (submitter.is_tools_only or submitter.monitors_itself)
+            submitter and (submitter.is_tools_only or submitter.is_pool)
         )
         self.is_unsent_result: Callable[[str], bool] = lambda path: False
         self.in_parts: Mapping[str, Entry] = {}  # the divisible inputs not stored here
@@ -293,7 +293,7 @@ class ViewSession:
         submitter = record.needs.submitter
         if not (submitter and submitter.wants_trace and "caller" in self.grant):
             return
-        has_more = submitter.has_open_job or self._files.expects_more(record)
+        has_more = submitter.is_pool or self._files.expects_more(record)
         if record.label and has_more and self.sent_begin is not None:
             success = UntracedRun(record, run.key, self.grant.get("trace"), is_untraced)
             self._views.trace(

@@ -232,7 +232,7 @@ class ViewWay:
         if machine:
             steps.append(["overlay", machine, "outside", "root-work", "root"])
         submitter = self._record.needs.submitter
-        if submitter and submitter.runs_clients_python and self._way is Way.LOCAL:
+        if submitter and submitter.is_pool and self._way is Way.LOCAL:
             steps += _direct_packages(session.job.index.scope)
         if submitter is not None and self._way is Way.DIRECTORY:  # the node's own venv
             steps += (
@@ -243,7 +243,7 @@ class ViewWay:
         denials = through + plan["denials"]
         undoing = Undoing(UNDOING, upper, self._lowers, outside, denials)
         overlays = [".", "/"] if machine else ["."]
-        if submitter and submitter.monitors_itself:
+        if submitter and submitter.is_pool:
             overlays = []  # The rename filter would hide renames from its monitor.
         return ViewEntry(
             SOURCES,

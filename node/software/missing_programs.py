@@ -138,7 +138,7 @@ class MissingProgramDetector:
         submitter = needs.submitter
         own = system.processor_features()
         check.is_on_older = bool(submitter and is_older(own, submitter.features))
-        if submitter is None or submitter.monitors_itself or not check.is_on_older:
+        if submitter is None or submitter.is_pool or not check.is_on_older:
             return False
         if old_processor.may_use_privileges(submitter, task):
             return await self._ask(old_processor.brings_binaries, task)
@@ -174,7 +174,7 @@ class MissingProgramDetector:
         for name, value in setting.redirected.items():
             variables[name] = value.replace(profile.WORKSPACE_MARK, task.directory)
         variables.update(task.variables)
-        if submitter.monitors_itself and check.is_on_older:
+        if submitter.is_pool and check.is_on_older:
             variables[old_processor.POOL_VARIABLE] = "1"
         if setting.catalog:
             path = variables.get("PATH") or self._environ["PATH"]

@@ -47,7 +47,7 @@ class RunDirectory:
         self.takes_all_results = False  # of earlier tasks, whatever it names
         self.has_interims = False  # see node/runs/interim.py
         submitter = run.record.needs.submitter
-        self._monitors_itself = submitter is not None and submitter.monitors_itself
+        self._monitors_itself = submitter is not None and submitter.is_pool
         self._name = run_name(run.key)
         self._way = way
         self._kind = self._inner = ""  # Only runs of one kind share a workspace.

@@ -112,10 +112,10 @@ CONNECTIONS = {
 }
 # Outside the optional parts, only these modules may use these words in their code. They
 # store a feature, derive properties from it, or name it to the user. Others ask for a
-# property of records/submitter.py or records/node_properties.py.
+# property of records/node_properties.py.
 # The last three for borrowing have the words in other meanings.
 FEATURE_WORDS = {
-    "is_pool|warm_worker": "records.submitter",
+    "warm_worker": "",
     "borrow|pilot|(?<![a-z])lease(?![a-z])": """
         records.encoding records.ended records.lease records.node_properties
         records.record cluster.frames cluster.working.worker
@@ -297,7 +297,7 @@ def words_in_code(tree):
     return "\n".join(value for value in values if isinstance(value, str)).lower()
 
 
-def test_few_modules_know_pools_and_borrowed_or_diskless_nodes():
+def test_few_modules_know_warm_workers_and_borrowed_or_diskless_nodes():
     names = [name for name in SOURCES if optional_part_of(name) is None]
     words = {name: words_in_code(SOURCES[name]) for name in names}
     for pattern, allowed in FEATURE_WORDS.items():

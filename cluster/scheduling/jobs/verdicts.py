@@ -109,7 +109,7 @@ def verdict_on(
         return _verdict_on_processor(end.void.what, submitter, machine, way)
     if end.void:
         return _verdict_on_void(end.void, submitter, machine, grant)
-    if submitter.is_judged_by_client:  # It is not run again as a check.
+    if submitter.is_pool:  # It is not run again as a check.
         is_foreign = way is Way.FULL or _is_older(offer, submitter)
         if end.exit != ILLEGAL_INSTRUCTION or not is_foreign:
             return RunDecision()

@@ -32,7 +32,8 @@ def _submitter_at_risk(pairing: Pairing) -> Submitter | None:
     submitter = pairing.needs.submitter
     if submitter is None or pairing.choice.way.has_callers_programs:
         return None
-    is_exempt = not pairing.worker.is_trusted or submitter.monitors_itself
+    # A pool's task notices by itself what it lacks.
+    is_exempt = not pairing.worker.is_trusted or submitter.is_pool
     return None if is_exempt and not submitter.lacks_neighbours else submitter
 
 

@@ -45,7 +45,7 @@ def may_join(record: Record) -> bool:
     if not (record.label and submitter and submitter.may_repeat):
         return False
     is_special = needs.race or needs.resources or needs.at_most or needs.halt
-    if is_special or submitter.runs_singly or not needs.has_workspace:
+    if is_special or submitter.is_pool or not needs.has_workspace:
         return False
     is_untried = len(record.runs) < RETURNS_MAX and all(
         run.is_unstarted for run in record.runs.values()

@@ -45,7 +45,7 @@ DIRECT_SINCE = [6, 16]  # the version of Linux
 
 def needs_real_inodes(job: KnownJob, way: Way, submitter: Submitter | None) -> bool:
     """Return whether git may compare the inputs with what it remembers of them."""
-    if submitter is None or submitter.is_tools_only or submitter.runs_clients_python:
+    if submitter is None or submitter.is_tools_only or submitter.is_pool:
         return False
     return job.index.scope.is_in_git and way.has_callers_programs
 

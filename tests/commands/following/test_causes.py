@@ -6,6 +6,9 @@ import pytest
 
 from cluster.scheduling.jobs.verdicts import ELSEWHERE, Verdicts
 from commands.following import causes
+from commands.pool.pool_terms import POOL_TERMS
+from commands.port.terms import SHELL_TERMS
+from node.contents.delivery_notes import LEFT_RUNNING, make_report
 from records.ended import NO_MACHINE
 from records.needs import Needs
 from records.record import Phase, Record, Run, State
@@ -14,7 +17,7 @@ from records.submitter import Submitter
 RUN = "1.1.%s.1" % ("b" * 16)
 
 
-def ending(state, phase, given_up="", **detail):
+def ending(state, phase, given_up="", terms=SHELL_TERMS, **detail):
     """Return the advice and the messages for a task that had one run on old1."""
     record = Record("1-" + "a" * 16)
     record.adder, record.needs = "laptop", Needs(submitter=Submitter(node="home"))
@@ -23,7 +26,9 @@ def ending(state, phase, given_up="", **detail):
     verdicts, said = Verdicts(lambda record, keys: None), []
     verdicts.on_change(record, is_gone=False)
     core = SimpleNamespace(scheduler=SimpleNamespace(verdicts=verdicts, workers={}))
-    avoidances = causes.Avoidances(SimpleNamespace(core=core, err=said.append))
+    avoidances = causes.Avoidances(
+        SimpleNamespace(core=core, err=said.append, terms=terms)
+    )
     avoidances.note(record)
     avoidances.report()
     return causes.next_step(core, [record]), said
@@ -76,3 +81,26 @@ def test_a_task_that_had_the_callers_programs_is_not_told_to_use_them(way, optio
     evidence = {"exit": 132, "sign": "an older processor", "blame": "old1's id"}
     advice, _ = ending(State.FAILED, Phase.ENDED, way=way, **evidence)
     assert advice.endswith(": " + option)
+
+
+@pytest.mark.parametrize(
+    "void, end",
+    [
+        ("it reads diary, which is private", "add: send= diary"),
+        ("it runs the set-id program sudo", 'add: programs="node"'),
+        ("it changes ~/out/a, which is outside the directory", "the directory"),
+    ],
+)
+def test_a_pool_gets_advice_in_its_own_terms(void, end):
+    evidence = {"void": void, "blame": ELSEWHERE}
+    _, (message,) = ending(State.WAITING, Phase.RETURNED, terms=POOL_TERMS, **evidence)
+    assert message.endswith(end)
+
+
+def test_a_pool_gets_stored_notes_without_advice_for_a_shell():
+    stored = make_report([LEFT_RUNNING], ["old"])
+    assert SHELL_TERMS.of_stored(stored) == stored
+    assert POOL_TERMS.of_stored(stored) == (
+        "background processes were stopped, so their results may be incomplete; the "
+        "task removed old. Files that tasks remove stay here, unless you add mirror=True"
+    )
