@@ -42,7 +42,7 @@ from commands.tasks import doctor
 from node.config import node_settings, setting_slips
 from node.config.homes import is_same_place, place_of
 from node.config.workspace_folder import with_workspace_folder
-from node.contents.content_store import DIGEST
+from node.contents.hashing import DIGEST
 from node.errors import Misuse, Quit
 from node.futures import spawn
 from node.kernel import resources

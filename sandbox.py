@@ -35,7 +35,7 @@ from node.futures import Event, spawn
 from node.kernel import processes
 from node.kernel.resources import read_kernel_file
 from node.loop import Loop, clock
-from node.running.disks import ANSWER_S, DiskWatch, Evictor, describe
+from node.running.disks import ANSWER_S, DiskWatch, describe
 from node.running.environment import task_environ, which
 from node.running.execution import GRACE_S, LINGER_S, Execution
 from node.running.interfaces import UNBOUND, PreparedRun, Workspaces
@@ -80,7 +80,7 @@ class RunListener(Protocol):
     def on_unstarted(self, run_key: str) -> None: ...
 
 
-class RunStore(OutputStore, Evictor, Protocol):
+class RunStore(OutputStore, Protocol):
     """The node's content store."""
 
     def path(self, digest: str) -> str:
@@ -137,7 +137,7 @@ class Sandbox:
             config.directory,
             config.workspaces,
             self._folder,
-            store,
+            store.eviction,
             self._on_trouble,
         )
         self._storage_guard = StorageGuard(loop, config.workspaces)

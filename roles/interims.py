@@ -46,7 +46,7 @@ async def answer(
     if step == "given":
         await in_thread(lambda: interim.accept_given(set(words)))
         return {"ok": True}
-    directory.files.contents.release(words)
+    directory.files.contents.use.release(words)
     if step == "accept":
         await in_thread(interim.accept)
     return {"ok": True}

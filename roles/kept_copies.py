@@ -49,7 +49,7 @@ class KeptCopies:
         self._at_start = set(store.contents.held)
         self._older: set[str] | None = None  # those of them from an earlier release
         self._chunks = 0, 0  # the time of the folder of chunks, and their size
-        if not store.contents.is_ghosts:
+        if not store.contents.use.is_ghosts:
             streams.handlers[Service.SURPLUS] = self._serve
 
     def follow(self) -> None:
@@ -93,16 +93,18 @@ class KeptCopies:
         asked_at = self._loop.clock()
         surplus = await self._surplus_among(digests)
         self._look_s = min(self._loop.clock() - asked_at, 1.0)
-        fresh = {digest for digest in surplus if contents.is_fresh(digest, ADDING_S)}
+        fresh = {
+            digest for digest in surplus if contents.use.is_fresh(digest, ADDING_S)
+        }
         counts_chunks &= not self._core.executor.mine
         await self._loop.in_thread(self._remove, surplus - fresh, counts_chunks, began)
-        if fresh or contents.is_ghosts:  # No change here will show that it is time.
+        if fresh or contents.use.is_ghosts:  # No change here will show that it is time.
             self._look_in(self._again_s)
             self._again_s = min(2 * self._again_s, AGAIN_S_MAX)
 
     async def _surplus_among(self, digests: set[str]) -> set[str]:
         own = self._core.surplus_among(digests)
-        if not self._contents.is_ghosts:
+        if not self._contents.use.is_ghosts:
             return own
         asked = sorted(own)
         surplus = set()

@@ -67,7 +67,7 @@ class NodeFiles:
             stream
         )
         streams.handlers[Service.CHUNKS] = self._on_chunks
-        contents.shed_cache = self._shed_cache
+        contents.eviction.shed_cache = self._shed_cache
 
     def attach(self, core: Core) -> None:
         """On a comrade: supply the core, which has the queue."""

@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from net import Fields
-from node.contents.content_store import DIGEST
+from node.contents.hashing import DIGEST
 from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.store import Store

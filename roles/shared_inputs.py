@@ -13,7 +13,8 @@ import shutil
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from node.contents.content_store import ContentStore, pieces_of
+from node.contents.content_store import ContentStore
+from node.contents.hashing import pieces_of
 
 SHARED_BYTES_MIN = 1 << 20  # smaller inputs are not worth a lock
 CACHE_BYTES_MAX = 2 << 30  # home directories on clusters have quotas

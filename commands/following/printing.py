@@ -28,7 +28,7 @@ from commands.following.task_list import TaskList
 from commands.port.bookmark import WaitPosition
 from commands.port.call import Call
 from commands.port.errors import Refused
-from node.contents.content_store import FREE_BYTES
+from node.contents.eviction import FREE_BYTES
 from node.disk import free_bytes
 from node.links.services import Service
 from node.running.output_capture import CUT_MARK, KEPT_BYTES

@@ -17,7 +17,7 @@ from cluster.awaited_outputs import OutputReader
 from commands.following.printing import Streams, newest
 from commands.following.task_list import TaskList
 from commands.port.call import Call
-from node.contents.content_store import FREE_BYTES
+from node.contents.eviction import FREE_BYTES
 from node.disk import free_bytes
 from node.futures import spawn
 from node.links.services import Service
@@ -77,7 +77,7 @@ class UnreadOutputs:
         self._copied_bytes -= self._copied.pop(record.key, 0)
         digests = {content.digest for content in outputs}
         store = self._call.role.store
-        if store.contents.on_printed(digests):
+        if store.contents.use.on_printed(digests):
             self._has_printed = True
             if not self._is_evicting:
                 spawn(self._evict_printed())
@@ -91,7 +91,9 @@ class UnreadOutputs:
             while self._has_printed:
                 self._has_printed = False
                 with suppress(OSError, RuntimeError):  # The disk's watch reports those.
-                    await role.loop.in_thread(role.store.contents.evict_printed)
+                    await role.loop.in_thread(
+                        role.store.contents.eviction.evict_printed
+                    )
         finally:
             self._is_evicting = False
 

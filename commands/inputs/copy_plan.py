@@ -100,7 +100,7 @@ def plan_copies(contents: ContentStore, files: CallFiles, copying: Copying) -> C
 
 def _is_large(contents: ContentStore, size: int) -> bool:
     return size > contents.copy_limit or bool(
-        size and contents.lacks(FREE_SHARE * size)
+        size and contents.eviction.lacks(FREE_SHARE * size)
     )
 
 
@@ -117,7 +117,7 @@ def _staying(
         own = data.difference(files.shared)
     # A copy fits if it leaves room for results of its own size.
     size = sum(size for path, size in files.sizes.items() if path not in own)
-    return data if contents.lacks(2 * size) else own
+    return data if contents.eviction.lacks(2 * size) else own
 
 
 def _may_stay(contents: ContentStore, files: CallFiles) -> set[str]:
@@ -161,9 +161,9 @@ def _check_room(
     contents: ContentStore, files: CallFiles, copied: set[str], avoidable: set[str]
 ) -> None:
     size = sum(files.sizes[path] for path in copied)
-    lacking = contents.lacks(size)
+    lacking = contents.eviction.lacks(size)
     if lacking:
-        lacking = contents.lacks(size - _bytes_in_use(contents, files, copied))
+        lacking = contents.eviction.lacks(size - _bytes_in_use(contents, files, copied))
     if not lacking:
         return
     remedy = "Free that much, or start the node with LEORONIC_HOME on a larger disk"
@@ -182,12 +182,12 @@ def _bytes_in_use(
     from node.contents.versions import hash_of_status, versions_of
 
     size = 0
-    needed = contents.needed(contents.held.copy())
+    needed = contents.use.needed(contents.held.copy())
     for path in nlargest(LARGE_FILES_MAX, paths, key=files.sizes.__getitem__):
         kept = (
             v
             for v in versions_of(contents, path)
-            if v.digest in needed or contents.is_fresh(v.digest)
+            if v.digest in needed or contents.use.is_fresh(v.digest)
         )
         with suppress(OSError):
             if hash_of_status(os.stat(f"{files.top}/{path}")) in [

@@ -14,8 +14,8 @@ from typing import Callable
 
 from commands.port.remote_work import Json, WorkSite
 from leoronic.shared.file_status import stamp_of, was_placed_at
-from node.contents.content_store import digest_of_all, pieces_of
 from node.contents.filesystem import status_of
+from node.contents.hashing import digest_of_all, pieces_of
 from node.delivery.journal import journal_of
 from node.errors import FileChanged
 from node.workspace.inputs_in_place import name_in_place

@@ -106,7 +106,7 @@ async def _copy(call: Call, node: str) -> None:
             continue
         found = await role.files.find(digest, size, node, is_input)
         if is_input:
-            role.store.contents.release([digest])
+            role.store.contents.use.release([digest])
         if found is None and (is_input or size > SMALL_BYTES):
             place = {"digest": digest, "offset": size}
             answer = await role.streams.ask(node, Service.PIECE, WAIT_S, **place)

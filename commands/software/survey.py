@@ -21,7 +21,8 @@ from commands.software.code_variables import Code, is_program, paths_in
 from commands.software.native_flags import builds_for_processor
 from commands.software.standard_tools import is_standard
 from leoronic.shared.tree import Outside, Tree
-from node.contents.content_store import ContentStore, digest_of
+from node.contents.content_store import ContentStore
+from node.contents.hashing import digest_of
 from node.software import likeness, probing, profile
 from node.software.job_setting import OF_ONE_MACHINE
 from node.software.system import processor_features
@@ -363,7 +364,7 @@ def _hash_of(variables: Mapping[str, str]) -> str:
 def keep_profile(store: ContentStore, name: str, data: bytes) -> File:
     """Store one of the contents that describe the caller, unless it is there."""
     digest = digest_of(data)
-    store.mark_used(digest, is_fresh=True)
+    store.use.mark_used(digest, is_fresh=True)
     if digest not in store.held or not os.path.exists(store.path(digest)):
         store.keep([data], len(data))
     return File(name, digest, len(data), 0o600)

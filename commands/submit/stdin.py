@@ -12,7 +12,8 @@ from commands.port.call import Call
 from commands.port.caller import Reply
 from commands.port.errors import Refused, UsageError
 from commands.port.wording import amount
-from node.contents.content_store import ContentStore, PartialContent
+from node.contents.content_store import ContentStore
+from node.contents.partial_content import PartialContent
 from records.compat import NamedTuple
 from records.needs import File
 

@@ -66,7 +66,7 @@ class CachedPacks:
             elif digest not in spared:
                 excess[digest] = kind
         if excess:
-            unneeded = excess.keys() - contents.needed(excess)
+            unneeded = excess.keys() - contents.use.needed(excess)
             contents.drop(unneeded, began)
             for digest in unneeded.difference(contents.held.copy()):
                 os.unlink(f"{self._folder}/{excess[digest]}-{digest}")

@@ -4,16 +4,8 @@ It holds tasks' inputs and results, and outputs too large for the database. Its 
 may block on the disk, so they are for threads, and any thread may call them. For large
 data, a user's own file takes the place of the stored one (originals.py).
 
-When space is short, contents are evicted: outputs that have been printed here, then
-inputs, delivered results and other outputs, each in the order of their last use. The
-first kind goes early, since the user's file takes the same space again (D23). Outputs
-that a command has yet to print are left to output_store.py. Three kinds always stay:
-
-    needed   what unfinished tasks and undelivered results need; the core says which
-    fresh    what was just stored and no record names yet, because its add or its run's
-             end is still in progress
-    all      while something in the state directory is set aside as damaged, since that
-             may name any of them
+content_use.py knows which contents must stay, and eviction.py removes others when space
+is short.
 
 Invariants
 1. A content has its name only once it is complete and synced.
@@ -24,118 +16,33 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 import threading
-import time
-from functools import partial
-from hashlib import sha256
 from itertools import islice
-from typing import BinaryIO, Callable, Collection, Iterable, Iterator, Sequence
+from typing import BinaryIO, Callable, Iterable, Iterator, Sequence
 
+from node.contents.content_use import ContentUse
+from node.contents.eviction import FREE_BYTES, RESERVED_BYTES, Eviction
+from node.contents.hashing import DIGEST, digest_of_all, pieces_of
 from node.contents.originals import Originals
+from node.contents.partial_content import PartialContent
 from node.disk import (
     PIECE_BYTES,
     Precedence,
     discard,
     free_bytes,
     no_space,
-    start_flushing,
     sync,
     total_bytes,
 )
 from node.futures import NEVER
-from node.loop import clock
 from records.digests import is_in_place
 from records.estimates import Estimates
 
 SMALL_OUTPUT_BYTES = 64 << 10  # outputs up to this size are in the database instead
-FLUSH_BYTES = 2 << 20  # of a part, handed to the disk at once
 BATCH_MAX = 100  # contents that are written before they are synced together
-FREE_BYTES = 64 << 20  # eviction tries to keep this much of the disk free, for tasks
-RESERVED_BYTES = 12 << 20  # the journal calls the disk full at 8 MiB
 SPARE_RESERVE_BYTES_MAX = 2 << 30  # spare copies leave a quarter of the disk, or this
-UNREAD_S = 60.0  # an output this young may not have been shown to its user yet
 COPY_LIMIT_BYTES = 1 << 30  # unless LEORONIC_COPY_LIMIT is set
 KEPT_SHARE = 20  # Copies that no task needs take at most a twentieth of the disk.
-FRESH_IDLE_S = 60.0  # with nothing stored for so long, no add is still in progress
-FRESH_S_MAX = 6 * 3600.0  # ... nor one that began this long ago
-UNSERVED_S = 3600.0  # how long a ghost does not evict results that no node has fetched
-
-DIGEST = re.compile("[0-9a-f]{64}")
-QUOTED_DIGEST = re.compile('"([0-9a-f]{64})')  # is found several times as fast
-OUTPUT = re.compile(r'"(?:out|err)":\[[0-9]+,"([0-9a-f]{64})')  # in a record's text
-_HEX_AS_ZERO, _ZEROS = bytes.maketrans(b"123456789abcdef", b"0" * 15), b"0" * 64
-RUNS = '"runs":'  # in a record's text, digests after this are what its runs produced
-
-
-def digest_of(data: bytes) -> str:
-    """Return the SHA-256 that names a content."""
-    return sha256(data).hexdigest()
-
-
-def digests_in(text: str) -> Iterator[str]:
-    """Yield what `DIGEST.findall` would, in a tenth of the time."""
-    marks = text.encode("ascii", "replace").translate(_HEX_AS_ZERO)
-    start = marks.find(_ZEROS)
-    while start >= 0:
-        yield text[start : start + len(_ZEROS)]
-        start = marks.find(_ZEROS, start + len(_ZEROS))
-
-
-def digest_of_all(
-    pieces: Iterable[bytes], also: Callable[[bytes], object] = len
-) -> str:
-    """Return the SHA-256 of these pieces, and `also` pass each to a function."""
-    summary = sha256()
-    for piece in pieces:
-        summary.update(piece)
-        also(piece)
-    return summary.hexdigest()
-
-
-def pieces_of(content: bytes | str) -> Iterator[bytes]:
-    """Yield a content that is given as its bytes or as its path."""
-    if isinstance(content, bytes):
-        yield content
-    else:
-        with open(content, "rb", 0) as file:
-            size = min(os.fstat(file.fileno()).st_size or PIECE_BYTES, PIECE_BYTES)
-            yield from iter(partial(file.read, size), b"")
-
-
-class PartialContent:
-    """A content that is being written, under a temporary name.
-
-    The copy of a file in place is given its `digest`, since no hash could confirm it.
-    """
-
-    def __init__(self, path: str, size: int, digest: str = "") -> None:
-        self._digest = digest
-        self.path = path
-        self.size = size  # as announced
-        self.written = self._flushed = 0
-        self._summary = sha256()
-        self._file = open(path, "xb", 0)
-
-    def write(self, piece: bytes) -> None:
-        """Append a piece. Readers of `path` see it when this returns."""
-        if not self._digest:
-            self._summary.update(piece)
-        rest = memoryview(piece)
-        while rest:
-            rest = rest[self._file.write(rest) :]
-        self.written += len(piece)
-        if self.written - self._flushed >= FLUSH_BYTES:
-            start_flushing(self._file.fileno(), self._flushed, self.written)
-            self._flushed = self.written
-
-    def close(self) -> str:
-        """Stop writing, and return the digest of what was written."""
-        self._file.close()
-        if self._digest:
-            return self._digest if self.written == self.size else ""
-        self.size = self.written  # It needs no more space.
-        return self._summary.hexdigest()
 
 
 class ContentStore:
@@ -146,36 +53,20 @@ class ContentStore:
 
     def __init__(self, home: str) -> None:
         self.folder = home + "/files"
-        self.is_ghosts = False
         self.held: dict[str, int] = {}  # the sizes of the contents that are here
         self.originals = Originals(home, self._on_found, self._on_changed)
         self.copy_limit = COPY_LIMIT_BYTES
         self.is_limit_given = False  # by the user, so that KEPT_SHARE does not apply
-        self.lost_outputs = 0  # how many were evicted, for the doctor
+        self.use = ContentUse(self.held, self.originals)
+        self.eviction = Eviction(self, self.use)
         self.first = Precedence()  # of what other machines are waiting for
         # Set by the owner, and called in threads.
-        # Of the tasks' inputs, `needed` lists only those that it is asked about.
-        self.needed: Callable[[Collection[str]], set[str]] = lambda _: set(self.held)
-        self.may_be_input: Callable[[str], bool] = lambda digest: True  # of a live task
-        self.unread: Callable[[], set[str]] = set  # outputs that a command waits for
-        self.make_more_room: Callable[[int, float], None] = lambda size, age_s: None
-        self.shed_cache: Callable[[int], None] = lambda size: None  # that of views
-        self.shed_packed: Callable[[], None] = lambda: None  # see packed_copies.py
-        self.archived_bytes: Callable[[], int] = int  # what that could free
         self.is_frozen: Callable[[], bool] = lambda: False
         self.on_stored: Callable[[str, int], object] = lambda digest, size: None
         self.on_dropped: Callable[[str], object] = lambda digest: None
         self.on_changed: Callable[[str, str], object] = lambda digest, path: None
         self.on_estimated: Callable[[str, Estimates], object] = lambda *what: None
         self._lock = threading.RLock()
-        self._parts: set[PartialContent] = set()
-        self._fresh: dict[str, float] = {}  # when each was stored
-        self._stored_at = 0.0  # ... and the latest of these times
-        self._used: dict[str, float] = {}  # when each was last stored or named
-        self._produced: set[str] = set()  # outputs and results
-        self._unseen: set[str] = set()  # the outputs among them that nobody has taken
-        self._printed: set[str] = set()  # the outputs that a command has printed here
-        self._unserved: dict[str, float] = {}  # ... of which a ghost has the only copy
 
     def open(self) -> None:
         """Learn what is here, and remove what a crash left incomplete."""
@@ -267,7 +158,7 @@ class ContentStore:
                 if len(stored) < BATCH_MAX:
                     return digests
         except BaseException:
-            self.release(digests)
+            self.use.release(digests)
             raise
 
     def _keep_batch(
@@ -294,7 +185,7 @@ class ContentStore:
 
     def renew(self, digest: str, size: int) -> bool:
         """Treat a content as just stored, if it is here; return whether it is."""
-        self.mark_used(digest, is_fresh=True)
+        self.use.mark_used(digest, is_fresh=True)
         if not self.confirm([digest]) or not self.is_whole(digest, size):
             return False
         self.touch(digest)
@@ -336,26 +227,26 @@ class ContentStore:
         leave_free = RESERVED_BYTES + (size if digest else 0)
         if is_spare:
             leave_free = max(leave_free, self.spare_reserve())
-            self.make_room(size + leave_free, age_s=NEVER)
+            self.eviction.make_room(size + leave_free, age_s=NEVER)
         else:
-            self.make_room(size + FREE_BYTES)
-            self.make_room(size + leave_free, age_s=0.0)
+            self.eviction.make_room(size + FREE_BYTES)
+            self.eviction.make_room(size + leave_free, age_s=0.0)
         with self._lock:
-            if self._available() < size + leave_free:
+            if self.available() < size + leave_free:
                 raise no_space()
             part = PartialContent(self.scratch_path(), size, digest)
-            self._parts.add(part)
+            self.use.parts.add(part)
         try:
             yield part
         finally:
             with self._lock:
-                self._parts.remove(part)
+                self.use.parts.remove(part)
             part.close()
             discard(part.path)
 
     def has_spare_room(self) -> bool:
         """Return whether the disk has space for what only saves time."""
-        return self._available() > 2 * FREE_BYTES + PIECE_BYTES
+        return self.available() > 2 * FREE_BYTES + PIECE_BYTES
 
     def spare_reserve(self) -> int:
         """Return how much of the disk spare copies leave free."""
@@ -373,7 +264,7 @@ class ContentStore:
         new = {}
         for path, digest in written:
             with self._lock:  # A removal that has been decided must finish first.
-                self.mark_used(digest, is_fresh)
+                self.use.mark_used(digest, is_fresh)
             if self.is_whole(digest, os.path.getsize(path)):
                 self.touch(digest)
             elif digest not in new:
@@ -406,152 +297,7 @@ class ContentStore:
         except FileNotFoundError:
             return None
 
-    # --- what is in use ---------------------------------------------------------------
-
-    def mark_used(self, digest: str, is_fresh: bool = False) -> None:
-        """Protect a content from an eviction in progress, or if fresh, from any.
-
-        Does not block.
-        """
-        self._used[digest] = clock()
-        if is_fresh:
-            self._fresh[digest] = self._stored_at = clock()
-
-    def release(self, digests: Iterable[str]) -> None:
-        """Say that no record is going to name these fresh contents. Does not block."""
-        for digest in digests:
-            self._fresh.pop(digest, None)
-
-    def on_served(self, digests: Collection[str]) -> None:
-        """Note that another node has taken copies. Does not block.
-
-        A ghost stores no record of an add or of a delivery, so this is how it learns
-        that it no longer has the only copy.
-        """
-        self._unseen.difference_update(digests)
-        if self.is_ghosts:
-            for digest in digests:
-                self._fresh.pop(digest, None)
-                self._unserved.pop(digest, None)
-
-    def on_printed(self, digests: Iterable[str]) -> bool:
-        """Let outputs that have reached their reader go first. Does not block.
-
-        Returns whether any of them is stored here.
-        """
-        stored = [digest for digest in digests if digest in self.held]
-        self._unseen.difference_update(stored)
-        self._printed.update(stored)
-        return bool(stored)
-
-    def on_record(self, text: str) -> None:
-        """Take note of a stored record: the contents it introduces are no longer fresh.
-
-        A record with runs introduces only what they produced. Its inputs may be fresh
-        again, for another add.
-        """
-        originals = self.originals.sizes
-        if not (self.held or originals):
-            return
-        needs, has_runs, runs = text.partition(RUNS)
-        named = QUOTED_DIGEST.findall(runs if has_runs else needs)
-        introduced = {d for d in named if d in self.held or d in originals}
-        now = clock()
-        for digest in introduced:
-            self._used[digest] = now
-        self.release(introduced)
-        if has_runs and introduced:
-            if self.is_ghosts:
-                new = introduced - self._produced
-                self._unserved.update(dict.fromkeys(new, now))
-            self._produced.update(introduced)
-            outputs = introduced.intersection(OUTPUT.findall(runs))
-            self._unseen.update(outputs - self._printed)
-
-    def is_fresh(self, digest: str, idle_s: float = FRESH_IDLE_S) -> bool:
-        """Return whether a record may be about to name a content."""
-        stored_at = self._fresh.get(digest)
-        now = clock()
-        if stored_at is None or now > stored_at + FRESH_S_MAX:
-            return False
-        return bool(self._parts) or now < self._stored_at + idle_s
-
     # --- removing ---------------------------------------------------------------------
-
-    def make_room(self, size: int, age_s: float = UNREAD_S) -> None:
-        """Evict contents until so many bytes are free, as far as that is possible.
-
-        An output younger than `age_s` stays.
-        """
-        if self._available() >= size:
-            return
-        self.shed_packed()
-        self.shed_cache(size)
-        if not self.stored_bytes() or self.is_frozen():
-            return
-        began = clock()
-        self.evict(self.unneeded(), size, age_s, began)
-        if self._available() < size:
-            self.make_more_room(size, age_s)
-
-    def evict_printed(self) -> None:
-        """Evict printed outputs, as far as they take the room of `spare_reserve`."""
-        size = self.spare_reserve()
-        if self._available() < size and not self.is_frozen():
-            began = clock()
-            printed = self._printed.copy()
-            self.evict(printed - self.needed(printed) - self.unread(), size, 0.0, began)
-
-    def evict(self, digests: set[str], size: int, age_s: float, began: float) -> None:
-        """Do `make_room` with these contents, unless used since `began`."""
-        ranked = sorted(
-            (
-                digest in self._unseen,
-                digest not in self._printed,
-                digest in self._produced,
-                self.last_use(digest),
-                digest,
-            )
-            for digest in digests
-            if digest in self.held
-        )
-        for is_output, _, _, used_at, digest in ranked:
-            if self._available() >= size:
-                break
-            is_young = is_output and abs(time.time() - used_at) < age_s
-            if not is_young and self._may_evict(digest):
-                self.drop_to_outline(digest, began)
-                self.lost_outputs += is_output and digest not in self.held
-
-    def unneeded(self) -> set[str]:
-        """Return the contents that neither the core nor a command needs."""
-        held = set(self.held)
-        return held - self.needed(held) - self.unread()
-
-    def reclaimable_bytes(self, directory: str) -> int:
-        """Return how much more would be free in a directory after all evictions."""
-        archived = self.archived_bytes()
-        is_useful = (self.held or archived) and self.shares_disk_with(directory)
-        if not is_useful or self.is_frozen():
-            return 0
-        size = sum(self.held.get(d, 0) for d in self.unneeded() if self._may_evict(d))
-        return size if not archived or self.unread() else size + archived
-
-    def lacks(self, size: int) -> int:
-        """Return by how much so many more bytes would not fit, after all evictions."""
-        lacking = size + RESERVED_BYTES - self._available()
-        return (
-            max(lacking - self.reclaimable_bytes(self.folder), 0) if lacking > 0 else 0
-        )
-
-    def shares_disk_with(self, directory: str) -> bool:
-        """Return whether evictions free space in that directory."""
-        return os.stat(directory).st_dev == os.stat(self.folder).st_dev
-
-    def _may_evict(self, digest: str) -> bool:
-        produced_at = self._unserved.get(digest)
-        is_only_copy = produced_at is not None and clock() < produced_at + UNSERVED_S
-        return not is_only_copy and not self.is_fresh(digest)
 
     def drop(self, digests: Iterable[str], unused_since: float) -> None:
         """Forget contents, except those that are fresh or were used since that time."""
@@ -559,26 +305,22 @@ class ContentStore:
             return
         digests = list(digests)
         with self._lock:
-            idle = (each for each in digests if self._is_idle(each, unused_since))
+            idle = (each for each in digests if self.use.is_idle(each, unused_since))
             self.originals.remove(idle)
         for digest in digests:
             self.drop_copy(digest, unused_since)
 
-    def _is_idle(self, digest: str, since: float) -> bool:
-        is_in_use = digest in self._used and self._used[digest] >= since
-        return not (is_in_use or self.is_fresh(digest))
-
     def drop_copy(self, digest: str, unused_since: float) -> None:
         """Like `drop`, but keep any reference to a user's file with this content."""
         with self._lock:
-            if self._is_idle(digest, unused_since):
+            if self.use.is_idle(digest, unused_since):
                 self.unlink(digest)
 
     def drop_to_outline(self, digest: str, unused_since: float) -> None:
         """Like `drop_copy`, but a comrade keeps what --resume needs of a manifest."""
         from node.contents.manifest import BadManifest, outline_of
 
-        if not self.is_ghosts:
+        if not self.use.is_ghosts:
             with contextlib.suppress(BadManifest, OSError):  # It is another content.
                 self.originals.add_outline(digest, outline_of(self.path(digest)))
         self.drop_copy(digest, unused_since)
@@ -587,12 +329,7 @@ class ContentStore:
         """Remove the stored file of a content, even if it is in use."""
         with self._lock:
             self.held.pop(digest, None)
-            self._produced.discard(digest)
-            self._unseen.discard(digest)
-            self._printed.discard(digest)
-            self._used.pop(digest, None)
-            self._unserved.pop(digest, None)
-            self._fresh.pop(digest, None)
+            self.use.forget(digest)
             if not self.originals.has(digest):
                 self.on_dropped(digest)
             path = self.path(digest)
@@ -607,12 +344,8 @@ class ContentStore:
         except OSError:
             return 0.0
 
-    def _available(self) -> int:
+    def available(self) -> int:
         """Return the free space, less what the parts being written still need."""
         with self._lock:
-            promised = sum(max(part.size - part.written, 0) for part in self._parts)
+            promised = sum(max(part.size - part.written, 0) for part in self.use.parts)
         return free_bytes(self.folder) - promised
-
-    def stored_bytes(self) -> int:
-        """Return the size of all contents and archived outputs together."""
-        return sum(self.held.copy().values()) + self.archived_bytes()

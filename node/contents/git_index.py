@@ -11,7 +11,7 @@ from contextlib import suppress
 from hashlib import sha256
 from typing import Iterable, Iterator
 
-from node.contents.content_store import digest_of_all, pieces_of
+from node.contents.hashing import digest_of_all, pieces_of
 
 HEADER = struct.Struct(">4sII")  # signature, version, number of entries
 EXTENSION = struct.Struct(">4sI")  # signature, size

@@ -16,7 +16,8 @@ import threading
 from contextlib import suppress
 
 from leoronic.shared.file_status import signature
-from node.contents.content_store import ContentStore, digest_of
+from node.contents.content_store import ContentStore
+from node.contents.hashing import digest_of
 from records.compat import NamedTuple
 
 FILE_NAME = "versions"

@@ -22,15 +22,12 @@ from typing import Callable, Iterable, Iterator, Mapping, Sequence
 
 from leoronic.shared.file_status import is_touched_since
 from leoronic.shared.tree import real_path, view_root
-from node.contents.content_store import (
-    FREE_BYTES,
-    SMALL_OUTPUT_BYTES,
-    ContentStore,
-    digest_of,
-)
+from node.contents.content_store import SMALL_OUTPUT_BYTES, ContentStore
 from node.contents.delivery_notes import abridged, join_notes, listed, make_report
 from node.contents.disk_presence import DiskAway, DiskHold, may_pass
+from node.contents.eviction import FREE_BYTES
 from node.contents.filesystem import make_directories, missing_directories, status_of
+from node.contents.hashing import digest_of
 from node.contents.manifest import BadManifest, Kind, Manifest, Source
 from node.delivery import single_copies
 from node.delivery.conflicts import Origin
@@ -214,7 +211,7 @@ class Deliveries:
             return DeliveryOutcome(DeliveryStatus.UNREACHABLE)
         finally:
             contents = [request.manifest, *request.large]
-            self._contents.release(digest for _, digest in contents)
+            self._contents.use.release(digest for _, digest in contents)
 
     async def _prefetch(self, request: DeliveryRequest, small: Source | None) -> Route:
         """Fetch the contents into the store, where that helps."""
@@ -266,9 +263,9 @@ class Deliveries:
         is_kept = has_room and job_bytes <= contents.kept_bytes_max()
         if is_kept or request.origin.is_needed or not request.overwrite:
             return has_room, False
-        if not has_room and contents.shares_disk_with(request.directory):
-            contents.make_room(size + FREE_BYTES)
-        return has_room and contents.shares_disk_with(request.directory), True
+        if not has_room and contents.eviction.shares_disk_with(request.directory):
+            contents.eviction.make_room(size + FREE_BYTES)
+        return has_room and contents.eviction.shares_disk_with(request.directory), True
 
     def _place(
         self, request: DeliveryRequest, source: Source | None, route: Route = DIRECTLY

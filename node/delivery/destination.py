@@ -9,9 +9,10 @@ from contextlib import suppress
 from leoronic.shared.file_status import Likeness, compare_path, stamp_of
 from leoronic.shared.tree import real_path
 from node.contents import sqlite_files
-from node.contents.content_store import ContentStore, digest_of_all, pieces_of
+from node.contents.content_store import ContentStore
 from node.contents.disk_presence import UNCONNECTED
 from node.contents.filesystem import PART_PREFIX, status_of
+from node.contents.hashing import digest_of_all, pieces_of
 from node.contents.manifest import (
     DIRECTORY_VERSION,
     Entry,

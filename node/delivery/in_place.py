@@ -26,8 +26,8 @@ from itertools import takewhile
 from typing import Sequence
 
 from node.contents import permissions, sqlite_files
-from node.contents.content_store import pieces_of
 from node.contents.filesystem import set_mode, set_time, write_all
+from node.contents.hashing import pieces_of
 from node.contents.manifest import InodeFate, Kind
 from node.contents.spelling import BACKUP, numbered
 from node.delivery.arrival import Arrival

@@ -127,7 +127,7 @@ def keep_for_tasks(
         for each in references:
             digest = each.digest
             name = each.owner or digest
-            is_needed = contents.may_be_input(name) or contents.is_fresh(name)
+            is_needed = contents.use.may_be_input(name) or contents.use.is_fresh(name)
             if digest in contents.held or name in spent or not is_needed:
                 continue
             may_move = is_leaving and os.lstat(path).st_nlink == 1

@@ -14,7 +14,7 @@ import json
 import os
 from sqlite3 import Connection
 
-from node.contents.content_store import DIGEST, pieces_of
+from node.contents.hashing import DIGEST, pieces_of
 from node.disk import discard, discard_folder, sync, write_atomically
 from node.legacy import format1
 from node.state import database, state_directory

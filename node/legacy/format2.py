@@ -15,7 +15,7 @@ import json
 import os
 from typing import TYPE_CHECKING
 
-from node.contents.content_store import digest_of_all
+from node.contents.hashing import digest_of_all
 from node.contents.manifest import (
     NUMBER_MAX,
     BadManifest,

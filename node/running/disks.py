@@ -11,7 +11,7 @@ import os
 import re
 from typing import Callable
 
-from node.contents.content_store import FREE_BYTES
+from node.contents.eviction import FREE_BYTES
 from node.disk import free_bytes
 from node.futures import NEVER, Event, spawn
 from node.kernel import resources
@@ -44,7 +44,7 @@ class Inspection(NamedTuple):
 
 
 class Evictor(Protocol):
-    """The store, which keeps finished tasks' files until the room is needed."""
+    """Frees the room of finished tasks' files when it is needed; see eviction.py."""
 
     def make_room(self, size: int, age_s: float) -> object: ...
     def reclaimable_bytes(self, directory: str) -> int: ...

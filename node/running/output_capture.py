@@ -13,9 +13,11 @@ import re
 from contextlib import suppress
 from typing import Callable
 
-from node.contents.content_store import SMALL_OUTPUT_BYTES, digest_of
+from node.contents.content_store import SMALL_OUTPUT_BYTES
+from node.contents.hashing import digest_of
 from node.disk import discard, free_bytes
 from node.loop import Thread
+from node.running.disks import Evictor
 from records.compat import Protocol
 
 PIPE_BYTES = 256 << 10  # for a large output; all of a user's pipes may hold 64 MiB
@@ -29,10 +31,10 @@ BASH_PREFIX = re.compile(r"^bash: (-c: )?line \d+: *(\d+ )?")
 
 
 class OutputStore(Protocol):
-    """Where large outputs end up. Both methods are called in threads."""
+    """Where large outputs end up. It is used in threads."""
 
-    def make_room(self, size: int, age_s: float) -> object:
-        """Evict contents older than `age_s` until this many bytes are free."""
+    @property
+    def eviction(self) -> Evictor: ...
 
     def adopt(self, path: str) -> str:
         """Move a file into the store; return its digest."""
@@ -65,7 +67,7 @@ class Output:
             self.head += piece
         else:
             self.has_file = True
-            self._store.make_room(KEPT_BYTES, FETCHED_S)
+            self._store.eviction.make_room(KEPT_BYTES, FETCHED_S)
             with open(self.path, "r+b" if self.is_large else "wb") as file:
                 limit = max(2 * KEPT_BYTES, free_bytes(self.path))
                 if file.seek(0, os.SEEK_END) > limit and may_cut:

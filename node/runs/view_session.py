@@ -103,7 +103,7 @@ class ViewSession:
         if trace is not None and trace.digest not in contents.held:
             if "caller" not in self.grant:
                 await self._views.find(File("", trace.digest, trace.size, 0), "")
-                contents.release([trace.digest])
+                contents.use.release([trace.digest])
         if trace is not None and trace.digest in contents.held:
             trace_path = contents.path(trace.digest)
         if job.amendment.earlier is not earlier:

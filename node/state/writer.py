@@ -21,7 +21,7 @@ from itertools import islice
 from sqlite3 import Connection, DatabaseError
 from typing import Callable, Iterable, Mapping, Sequence
 
-from node.contents.content_store import digests_in
+from node.contents.hashing import digests_in
 from node.disk import discard, free_bytes, no_space
 from node.loop import Loop, clock
 from node.state import database

@@ -21,7 +21,9 @@ from functools import partial
 from sqlite3 import DatabaseError
 from typing import TYPE_CHECKING, Callable, Iterable, Iterator, Sequence, TypeVar
 
-from node.contents.content_store import FREE_BYTES, ContentStore, digest_of, digests_in
+from node.contents.content_store import ContentStore
+from node.contents.eviction import FREE_BYTES
+from node.contents.hashing import digest_of, digests_in
 from node.disk import write_atomically
 from node.errors import Quit
 from node.futures import Event, LoopFuture
@@ -115,7 +117,7 @@ class Store:
             db = migrations.open_database(self.home, former_homes, notices)
             self.meta = database.facts(db)
             self.contents.open()
-            listeners = self._on_trouble, self.contents.on_record
+            listeners = self._on_trouble, self.contents.use.on_record
             self._journal = DatabaseWriter(db, self.home, self._loop, *listeners)
         except (OSError, DatabaseError) as problem:
             self._unlock()
@@ -148,18 +150,18 @@ class Store:
         contents.on_estimated = lambda *what: call_soon(
             partial(local_contents.on_estimated, *what)
         )
-        contents.needed = lambda inputs: self._in_loop(
+        contents.use.needed = lambda inputs: self._in_loop(
             partial(core.needed_contents, inputs)
         )
-        contents.may_be_input = core.may_be_input
-        contents.is_ghosts = is_ghost
+        contents.use.may_be_input = core.may_be_input
+        contents.use.is_ghosts = is_ghost
         self._queue = core.queue
 
     def keep_unread(
         self, digests: Callable[[], set[str]], is_worker_needed: Callable[[], bool]
     ) -> None:
         """Keep the outputs that commands have yet to print; see output_store.py."""
-        self.contents.unread = lambda: self._in_loop(digests)
+        self.contents.use.unread = lambda: self._in_loop(digests)
         self._outputs.is_worker_needed = lambda: self._in_loop(is_worker_needed)
 
     def _in_loop(self, ask: Callable[[], T]) -> T:
@@ -177,7 +179,7 @@ class Store:
         for _, text in database.tasks(self._journal.db):
             if self._unnamed:
                 self._unnamed.difference_update(digests_in(text))
-            self.contents.on_record(text)
+            self.contents.use.on_record(text)
             yield text
         if self._queue is not None and self._queue.malformed:
             self._set_aside_unreadable_records()
@@ -298,7 +300,7 @@ class Store:
         if not archive.size or await self.disk.submit(contents.is_frozen):
             return 0.0
         unnamed = await self.unnamed(await self._loop.in_thread(archive.digests))
-        unnamed -= contents.needed(unnamed) | contents.unread()
+        unnamed -= contents.use.needed(unnamed) | contents.use.unread()
         reading_s = clock() - began
         if unnamed:
             await self._loop.in_thread(archive.remove, unnamed)
@@ -355,7 +357,7 @@ class Store:
         free = status.f_bavail * status.f_frsize
         little = min(status.f_blocks * status.f_frsize // 20, NEARLY_FULL_BYTES)
         if free < max(little, FREE_BYTES // 2):
-            stored = format_size(self.contents.stored_bytes())
+            stored = format_size(self.contents.eviction.stored_bytes())
             what = (
                 f"the disk of {self.home} is nearly full: {format_size(free)} is free, "
                 f"and the files of tasks take {stored}"

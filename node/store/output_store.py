@@ -6,7 +6,7 @@ is *unread* while a command at this comrade has yet to print it (awaited_outputs
 
 As the free space shrinks, this happens in turn:
 
-1. Below FREE_BYTES, contents are evicted (content_store.py), but no unread output.
+1. Below FREE_BYTES, contents are evicted (eviction.py), but no unread output.
 2. Below TIGHT_BYTES, the oldest small outputs go, but no unread one. They also go
    whenever the archive takes more than half of the space that it could have.
 3. If unread outputs still fill the disk, the node starts no task until they are read.
@@ -20,7 +20,8 @@ import errno
 import os
 from typing import Callable
 
-from node.contents.content_store import FREE_BYTES, ContentStore
+from node.contents.content_store import ContentStore
+from node.contents.eviction import FREE_BYTES
 from node.disk import free_bytes
 from node.futures import NEVER, spawn
 from node.loop import Loop, clock
@@ -51,8 +52,8 @@ class Outputs:
         self._contents = contents
         self._is_moving = False
         journal.on_many_outputs = self._start_moving
-        contents.make_more_room = self._make_room
-        contents.archived_bytes = lambda: self.archive.size
+        contents.eviction.make_more_room = self._make_room
+        contents.eviction.archived_bytes = lambda: self.archive.size
 
     # --- moving to the archive --------------------------------------------------------
 
@@ -73,18 +74,20 @@ class Outputs:
                     return
                 if not await journal.thread.submit(journal.remove_outputs, surplus):
                     return
-                self._contents.lost_outputs += 0 if is_kept else len(surplus.rows)
+                self._contents.eviction.lost_outputs += (
+                    0 if is_kept else len(surplus.rows)
+                )
         finally:
             self._is_moving = False
 
     def _archive(self, surplus: Surplus) -> bool:
         """In a thread: take outputs from the journal, if room can be made for them."""
         contents = self._contents
-        if contents.is_ghosts:
+        if contents.use.is_ghosts:
             return True
         size = sum(len(data) for _, data in surplus.rows)
         try:
-            contents.make_room(FREE_BYTES)
+            contents.eviction.make_room(FREE_BYTES)
             self._leave_half()
             has_room = free_bytes(self._home) >= size + 2 * BALLAST_BYTES
         except OSError:  # The journal reports a disk that fails.
@@ -96,8 +99,8 @@ class Outputs:
         size = self.archive.size
         half = max((size + free_bytes(self._home)) // 2, ARCHIVE_BYTES_MIN)
         if size > half and not contents.is_frozen():
-            kept = contents.needed(contents.held.copy()) | contents.unread()
-            contents.lost_outputs += self.archive.shed(size - half, kept)
+            kept = contents.use.needed(contents.held.copy()) | contents.use.unread()
+            contents.eviction.lost_outputs += self.archive.shed(size - half, kept)
 
     # --- a disk that fills up ---------------------------------------------------------
 
@@ -107,17 +110,19 @@ class Outputs:
             return
         contents = self._contents
         began = clock()
-        needed = contents.needed(contents.held.copy())
-        unread = contents.unread()
+        needed = contents.use.needed(contents.held.copy())
+        unread = contents.use.unread()
         wanted = max(min(size, TIGHT_BYTES), size - (FREE_BYTES - TIGHT_BYTES))
         self._shed(wanted, needed | unread)
         if unread:
-            contents.evict(unread - needed, min(size, LAST_BYTES), age_s, began)
+            contents.eviction.evict(
+                unread - needed, min(size, LAST_BYTES), age_s, began
+            )
             self._shed(min(size, LAST_BYTES), needed)
 
     def _shed(self, wanted: int, kept: set[str]) -> None:
         lacking = wanted - free_bytes(self._home)
-        self._contents.lost_outputs += self.archive.shed(lacking, kept)
+        self._contents.eviction.lost_outputs += self.archive.shed(lacking, kept)
 
     def check_room(self) -> None:
         """In a thread: raise OSError if another task could displace unread outputs.
@@ -126,7 +131,7 @@ class Outputs:
         """
         if free_bytes(self._home) >= TIGHT_BYTES:
             return
-        unread = self._contents.unread()
+        unread = self._contents.use.unread()
         held = self._contents.held
         size = self.archive.size + sum(held.get(digest, 0) for digest in unread)
         if unread and size >= CROWDING_BYTES and not self.is_worker_needed():
@@ -135,8 +140,8 @@ class Outputs:
     def problems(self, free: int) -> list[tuple[str, str]]:
         """Tell the doctor about dropped outputs, for as long as space is short."""
         if free >= 2 * max(FREE_BYTES, self.archive.size):
-            self._contents.lost_outputs = 0
-        count = self._contents.lost_outputs
+            self._contents.eviction.lost_outputs = 0
+        count = self._contents.eviction.lost_outputs
         if not count:
             return []
         what = (

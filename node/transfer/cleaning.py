@@ -103,7 +103,7 @@ class Sweeper:
             return 0.0
         reading_began = clock()
         unnamed = await store.unnamed(idle | (released & at_ghosts))
-        unnamed -= store.contents.needed(unnamed) | store.contents.unread()
+        unnamed -= store.contents.use.needed(unnamed) | store.contents.use.unread()
         reading_s = clock() - reading_began
         await self._loop.in_thread(store.contents.drop, unnamed & idle, began)
         for ghost, answer in answers.items():
@@ -129,12 +129,12 @@ def serve_sweeps(loop: Loop, streams: Streams, store: Store) -> None:
 
     async def idle(stream: Stream) -> Fields:
         known = contents.known()
-        unneeded = known - contents.needed(known)
+        unneeded = known - contents.use.needed(known)
         needed = known - unneeded
         return {"digests": list(unneeded), "needed": list(needed), "at": clock()}
 
     async def discard(stream: Stream, digests: list[str], at: float) -> Fields:
-        unneeded = contents.known().intersection(digests) - contents.needed(digests)
+        unneeded = contents.known().intersection(digests) - contents.use.needed(digests)
         await loop.in_thread(contents.drop, unneeded, at)
         return {"ok": True}
 

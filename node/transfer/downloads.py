@@ -10,7 +10,8 @@ import time
 from contextlib import ExitStack
 from typing import BinaryIO, Callable, Iterator
 
-from node.contents.content_store import ContentStore, PartialContent
+from node.contents.content_store import ContentStore
+from node.contents.partial_content import PartialContent
 from node.disk import open_unblocked
 from node.futures import LoopFuture
 from node.links.streams import Stream

@@ -23,7 +23,8 @@ from typing import Iterable, Sequence
 
 from net import Fields
 from node import wire
-from node.contents.content_store import SMALL_OUTPUT_BYTES, digest_of
+from node.contents.content_store import SMALL_OUTPUT_BYTES
+from node.contents.hashing import digest_of
 from node.errors import FileChanged, words
 from node.futures import spawn
 from node.links.services import Service
@@ -121,7 +122,7 @@ class Transfers:
     ) -> None:
         self.server = ContentServer(loop, streams, store)
         self.server.on_sent = core.local_contents.on_sent
-        store.contents.shed_packed = self.server.drop_packed
+        store.contents.eviction.shed_packed = self.server.drop_packed
         self.recent: deque[Download] = deque(maxlen=RECENT_MAX)
         # The contents whose source has lately said that the user's file has changed.
         self.changed: deque[str] = deque(maxlen=RECENT_MAX)
@@ -238,7 +239,7 @@ class Transfers:
         """Return a content from here, from `node` or from any other node, or None.
 
         A large content is returned as its path. So is any with `is_file`, and it then
-        counts as fresh (see content_store.py) until the caller releases it.
+        counts as fresh (see content_use.py) until the caller releases it.
         """
         wanted = Wanted(digest, size, node, is_file or size > SMALL_OUTPUT_BYTES)
         if not wanted.is_file:
@@ -247,7 +248,7 @@ class Transfers:
                 found = await self._store.output(digest)
             return found
         contents = self._store.contents
-        contents.mark_used(digest, is_fresh=is_file)
+        contents.use.mark_used(digest, is_fresh=is_file)
         if digest not in contents.held and contents.originals.has(digest):
             with suppress(OSError):
                 await self._loop.in_thread(contents.restore, digest)

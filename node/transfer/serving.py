@@ -17,7 +17,8 @@ from typing import Callable, Iterator, Sequence, Union
 
 from net import Fields
 from node import wire
-from node.contents.content_store import DIGEST, SMALL_OUTPUT_BYTES
+from node.contents.content_store import SMALL_OUTPUT_BYTES
+from node.contents.hashing import DIGEST
 from node.futures import NEVER, Event
 from node.links.services import Service
 from node.links.streams import Stream, Streams
@@ -119,7 +120,7 @@ class ContentServer:
         finally:
             self._urgent -= not is_spare
         if not stream.error:
-            self._store.contents.on_served([digest])
+            self._store.contents.use.on_served([digest])
 
     async def _blocks(self, request: ContentRequest) -> Iterator[Block] | None:
         """Return a file's blocks for a thread to read, or None if it is not here."""
@@ -199,7 +200,7 @@ class ContentServer:
                     found[digest] = file.read(SMALL_OUTPUT_BYTES)
             except FileNotFoundError:
                 continue
-        self._store.contents.on_served(found)
+        self._store.contents.use.on_served(found)
         return found
 
 

@@ -26,8 +26,8 @@ from leoronic.shared.file_status import (
     signature,
 )
 from node.contents import permissions, sqlite_files
-from node.contents.content_store import digest_of_all, pieces_of
 from node.contents.filesystem import outline, set_mode, status_of
+from node.contents.hashing import digest_of_all, pieces_of
 from node.contents.manifest import UNKNOWN_MODE, Entry, InodeFate, Kind, check_path
 from node.contents.repositories import is_store
 from node.errors import words

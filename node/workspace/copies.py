@@ -17,18 +17,14 @@ from functools import lru_cache, partial
 from typing import Callable
 
 from leoronic.shared.file_status import Signature, is_as_written, signature
-from node.contents.content_store import (
-    ContentStore,
-    digest_of,
-    digest_of_all,
-    pieces_of,
-)
+from node.contents.content_store import ContentStore
 from node.contents.filesystem import (
     make_directories,
     missing_directories,
     remove_tree,
     set_mode,
 )
+from node.contents.hashing import digest_of, digest_of_all, pieces_of
 from node.workspace.copy_names import kept_name, unique_name
 from node.workspace.copying import copy_content
 from node.workspace.reuse import Reuse, is_worth_keeping

@@ -20,8 +20,9 @@ from leoronic.shared.file_status import (
     stamp_of,
     unsettled_s,
 )
-from node.contents.content_store import ContentStore, digest_of, digest_of_all
+from node.contents.content_store import ContentStore
 from node.contents.filesystem import unchanging_pieces
+from node.contents.hashing import digest_of, digest_of_all
 from node.contents.manifest import LARGE_BYTES, Entry
 from node.contents.references import Reference
 from node.contents.seen_bytes import SeenBytes
@@ -71,7 +72,7 @@ def salted(contents: ContentStore, new: Reference, status: os.stat_result) -> Re
             continue
         is_unread = each.seen == each.marks and is_undisturbed(each.latest, status)
         if is_unread or compare(each.latest, status) is Likeness.SAME:
-            contents.mark_used(each.digest)
+            contents.use.mark_used(each.digest)
             return each._replace(owner="")
     return new._replace(digest=unsalted(new.digest) + os.urandom(SALT_CHARS // 2).hex())
 
@@ -133,7 +134,7 @@ def store_references(contents: ContentStore, references: list[Reference]) -> Non
     """Let files stand for the inputs of an add. Raises the store's OSError."""
     listed = [each for each in references if not each.owner]
     for each in listed:
-        contents.mark_used(each.digest, is_fresh=True)
+        contents.use.mark_used(each.digest, is_fresh=True)
     contents.originals.add(references, is_synced=True)
     introduce_in_place(contents, listed)
 

@@ -21,15 +21,10 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 from typing import Iterator, Sequence
 
-from node.contents.content_store import (
-    SMALL_OUTPUT_BYTES,
-    ContentStore,
-    digest_of,
-    digest_of_all,
-    pieces_of,
-)
+from node.contents.content_store import SMALL_OUTPUT_BYTES, ContentStore
 from node.contents.delivery_notes import listed
 from node.contents.filesystem import OVERFLOW_PREFIX, set_mode
+from node.contents.hashing import digest_of, digest_of_all, pieces_of
 from node.contents.manifest import (
     MAGIC,
     Entry,

@@ -144,7 +144,7 @@ class RunDirectory:
         fetched = self.fetched
         self.fetched = []
         if fetched:
-            self.files.contents.release(fetched)
+            self.files.contents.use.release(fetched)
 
     def lay_out(self, received: ReceivedResults | None) -> Layout:
         """In the thread: return the inputs, with the results of earlier tasks."""

@@ -34,7 +34,8 @@ from typing import (
 
 from leoronic.shared.tree import real_path
 from node.contents import sqlite_files
-from node.contents.content_store import FREE_BYTES, ContentStore
+from node.contents.content_store import ContentStore
+from node.contents.eviction import FREE_BYTES
 from node.contents.filesystem import PART_PREFIX, unchanging_pieces
 from node.contents.manifest import (
     LARGE_BYTES,
@@ -112,7 +113,7 @@ def store_whole_files(
     try:
         digests = iter(contents.keep_many(sources))
     except OSError:
-        contents.release(found)
+        contents.use.release(found)
         raise
     stored = []
     for (_, name), status, digest in zip(files, statuses, found):
@@ -211,7 +212,7 @@ class Snapshot:
         self._entries = {p: e for p, e in earlier._entries.items() if p in self._reused}
         self.skipped = dict(earlier.skipped)
         for file in self._common.files:
-            self._contents.mark_used(file.digest, is_fresh=True)
+            self._contents.use.mark_used(file.digest, is_fresh=True)
 
     @property
     def size(self) -> int:
@@ -246,7 +247,7 @@ class Snapshot:
         try:
             yield from self._take(shared, own, may_split)
         except OSError:  # What was stored so far must not keep the next add out.
-            self._contents.release(self.stored)
+            self._contents.use.release(self.stored)
             raise
 
     def _take(
@@ -288,7 +289,7 @@ class Snapshot:
         files = (f"{self._top}/{e.path}" for e in entries if e.kind is Kind.FILE)
         return (
             size >= BATCHED_BYTES_MIN
-            and not self._contents.lacks(size + FREE_BYTES)
+            and not self._contents.eviction.lacks(size + FREE_BYTES)
             and all(os.access(path, os.R_OK) for path in files)
         )
 

@@ -25,8 +25,9 @@ from leoronic.shared.file_status import (
     signature,
 )
 from node.contents import git_index, permissions
-from node.contents.content_store import ContentStore, digest_of_all, pieces_of
+from node.contents.content_store import ContentStore
 from node.contents.filesystem import remove_tree, set_mode, set_time, status_of
+from node.contents.hashing import digest_of_all, pieces_of
 from node.contents.manifest import (
     NUMBER_MAX,
     Entry,

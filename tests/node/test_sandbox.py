@@ -346,8 +346,10 @@ def test_a_file_may_take_more_than_half_of_the_free_disk(box, monkeypatch):
 def test_stored_files_count_as_free_and_are_evicted_for_a_task(box, monkeypatch):
     stored = [900 * MIB]
     monkeypatch.setattr(disks, "free_bytes", lambda _: 1000 * MIB - sum(stored))
-    box.contents.reclaimable_bytes = lambda _: sum(stored)
-    box.contents.make_room = lambda size, age_s: size > 100 * MIB and stored.clear()
+    box.contents.eviction.reclaimable_bytes = lambda _: sum(stored)
+    box.contents.eviction.make_room = lambda size, age_s: (
+        size > 100 * MIB and stored.clear()
+    )
     assert box.run("true", storage=1000).exit == 0 and stored
     assert box.run("true", storage=500 * MIB).exit == 0 and not stored
 

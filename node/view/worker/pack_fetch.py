@@ -91,7 +91,7 @@ class PackFetch:
                 spawn(self._transfers.fetch_directly(download, may_be_relayed=True))
         for size, digest in packs:
             await self._transfers.find(digest, size, caller.node, True)
-            self._contents.release([digest])
+            self._contents.use.release([digest])
 
     def _worthwhile(
         self, tables: Mapping[Content, bytes], recent: Sequence[str]

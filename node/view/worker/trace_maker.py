@@ -84,7 +84,7 @@ class TraceMaker:
             return await self._await_budget(is_known=bool(current_bytes))
         if base is not None and base.digest not in contents.held:
             await self._parts.transfers.find(base.digest, base.size, "", True)
-            contents.release([base.digest])
+            contents.use.release([base.digest])
         # Whether a run's data is in a trace is known only for that of its grant.
         waiting = self._waiting.items()
         runs = {t: run for t, run in waiting if run.trace == base or not run.has_data}
@@ -113,7 +113,7 @@ class TraceMaker:
             self._announce(runs, base, made)
             await self._parts.loop.sleep(PAUSE_S)
             if self._queries.trace_of(record, made) not in (base, made):
-                contents.release([made.digest])  # Another worker was first.
+                contents.use.release([made.digest])  # Another worker was first.
                 return
         else:
             return

@@ -242,7 +242,7 @@ class ViewKeeper:
 
         def store() -> None:
             has_all = all(cache.has(f"{version}.{n}") for n in numbers)
-            if has_all and not contents.lacks(2 * entry.size):
+            if has_all and not contents.eviction.lacks(2 * entry.size):
                 pieces = (inflate(cache.stored(f"{version}.{n}")) for n in numbers)
                 contents.keep_as(entry.digest, pieces, entry.size)
 
@@ -252,7 +252,7 @@ class ViewKeeper:
     async def _find_index(self, digest: str, size: int) -> None:
         if digest not in self._parts.site.contents.held:
             await self._parts.transfers.find(digest, size, "", True)
-            self._parts.site.contents.release([digest])
+            self._parts.site.contents.use.release([digest])
 
     async def job_of(self, record: Record, run_key: str) -> KnownJob:
         """Return a task's job. Raises OSError or ValueError."""

@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Mapping
 
 from leoronic.shared.file_status import has_size_and_time
-from node.contents.content_store import digest_of_all, pieces_of
+from node.contents.hashing import digest_of_all, pieces_of
 from node.contents.manifest import Entry, Manifest
 from node.contents.permissions import with_audience
 from node.workspace.layout import Layout

@@ -14,8 +14,8 @@ from typing import Callable, Collection, Container, Iterator, Mapping, Sequence
 
 from leoronic.shared.file_status import Signature, has_size_and_time
 from node.contents import git_index
-from node.contents.content_store import digest_of_all, pieces_of
 from node.contents.filesystem import remove_tree, status_of
+from node.contents.hashing import digest_of_all, pieces_of
 from node.contents.manifest import Entry, InodeFate, Kind, Reach
 from node.contents.repositories import is_store
 from node.contents.unsent_versions import is_unread, stat_version

@@ -102,5 +102,6 @@ def test_a_pool_gets_stored_notes_without_advice_for_a_shell():
     assert SHELL_TERMS.of_stored(stored) == stored
     assert POOL_TERMS.of_stored(stored) == (
         "background processes were stopped, so their results may be incomplete; the "
-        "task removed old. Files that tasks remove stay here, unless you add mirror=True"
+        "task removed old. Files that tasks remove stay here, unless you add "
+        "mirror=True"
     )

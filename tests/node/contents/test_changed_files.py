@@ -90,7 +90,7 @@ class Sequence:
         self.store.open()
 
     def clean(self):
-        self.store.release(self.store.known())
+        self.store.use.release(self.store.known())
         self.store.drop(self.store.known(), float("inf"))
         self.jobs = []
 

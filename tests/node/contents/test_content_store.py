@@ -4,7 +4,8 @@ import itertools
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
-from node.contents.content_store import DIGEST, ContentStore, digests_in
+from node.contents.content_store import ContentStore
+from node.contents.hashing import DIGEST, digests_in
 from node.futures import NEVER
 
 
@@ -12,7 +13,7 @@ def test_a_content_that_is_stored_again_during_its_removal_stays(tmp_path):
     (tmp_path / "files").mkdir()
     store, storing = ContentStore(str(tmp_path)), []
     digest = store.keep([b"input"], 5)
-    store.release([digest])
+    store.use.release([digest])
     (tmp_path / "again").write_bytes(b"input")
     with ThreadPoolExecutor(1) as thread:
 

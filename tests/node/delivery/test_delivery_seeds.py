@@ -26,8 +26,8 @@ from pathlib import Path
 
 import pytest
 
-from node.contents.content_store import digest_of, pieces_of
 from node.contents.filesystem import PART_PREFIX
+from node.contents.hashing import digest_of, pieces_of
 from node.contents.manifest import (
     DIRECTORY_VERSION,
     MAGIC,

@@ -8,7 +8,7 @@ from stat import S_ISDIR
 
 import pytest
 
-from node.contents.content_store import digest_of
+from node.contents.hashing import digest_of
 from node.contents.manifest import (
     DIRECTORY_VERSION,
     MAGIC,

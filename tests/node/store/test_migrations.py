@@ -18,7 +18,7 @@ from typing import NamedTuple
 import pytest
 
 from node import disk
-from node.contents.content_store import digest_of
+from node.contents.hashing import digest_of
 from node.legacy import format1_import
 from node.loop import Loop
 from node.state import database

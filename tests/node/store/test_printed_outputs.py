@@ -17,9 +17,9 @@ def test_a_printed_output_goes_long_before_the_disk_is_full(
     (tmp_path / "files").mkdir()
     contents = ContentStore(str(tmp_path))
     digests = {name: contents.keep([name.encode()], 1) for name in "abcd"}
-    contents.release(digests.values())
-    contents.needed = lambda asked: {digests["b"]}
-    contents.unread = lambda: {digests["c"]}  # by another command
-    assert contents.on_printed(digests[name] for name in "abc")
-    contents.evict_printed()
+    contents.use.release(digests.values())
+    contents.use.needed = lambda asked: {digests["b"]}
+    contents.use.unread = lambda: {digests["c"]}  # by another command
+    assert contents.use.on_printed(digests[name] for name in "abc")
+    contents.eviction.evict_printed()
     assert set(contents.held) == {digests[name] for name in kept}

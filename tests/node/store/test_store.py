@@ -20,8 +20,8 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.effects import Persist
-from node.contents import content_store
-from node.contents.content_store import digest_of
+from node.contents import content_store, eviction
+from node.contents.hashing import digest_of
 from node.errors import Quit
 from node.loop import Loop, clock
 from node.state import database, writer
@@ -221,15 +221,16 @@ def test_inputs_of_unfinished_tasks_stay_even_if_an_equal_content_is_released(
     store.contents.adopt(str(tmp_path / "out"))
     for age, digest in enumerate(digests):
         os.utime(store.contents.path(digest), (age, age))
-    monkeypatch.setattr(content_store, "FREE_BYTES", 0)
-    monkeypatch.setattr(content_store, "RESERVED_BYTES", 0)
-    store.contents.release(digests)
+    for module in content_store, eviction:
+        monkeypatch.setattr(module, "FREE_BYTES", 0)
+        monkeypatch.setattr(module, "RESERVED_BYTES", 0)
+    store.contents.use.release(digests)
     monkeypatch.setattr(
         content_store,
         "free_bytes",
         lambda _: 5 - len(os.listdir(store.contents.path(""))),
     )
-    store.contents.make_room(3)
+    store.contents.eviction.make_room(3)
     assert (
         set(files)
         == {digests[0], digests[2]}

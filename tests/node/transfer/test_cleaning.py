@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from node.contents.content_store import digest_of
+from node.contents.hashing import digest_of
 from tests.support.clusters.nodes import await_equal
 from tests.support.clusters.real_ghosts import GhostCluster
 from tests.support.helpers import until

@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from node.contents import content_store
-from node.contents.content_store import DIGEST, SMALL_OUTPUT_BYTES, digest_of
+from node.contents.content_store import SMALL_OUTPUT_BYTES
+from node.contents.hashing import DIGEST, digest_of
 from node.futures import spawn
 from node.store import Store
 from node.transfer import packing, serving

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.effects import Push
 from node import wire
-from node.contents.content_store import digest_of
+from node.contents.hashing import digest_of
 from node.loop import Loop
 from node.transfer.pushed_outputs import KEPT_BYTES_MAX, FreshOutputs, outputs_in
 from roles.machine import Machine

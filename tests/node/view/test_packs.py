@@ -168,7 +168,7 @@ def test_each_page_is_stored_once_however_many_jobs_use_it(caller):
     for mask in FIRST_PAGES, FIRST_PAGES, FIRST_PAGES << 1, FIRST_PAGES:
         caller.learn(caller.library, mask=mask)
         packs = caller.packs()
-    assert len(packs) == 2 and caller.contents.stored_bytes() < 20 * PAGE_BYTES
+    assert len(packs) == 2 and caller.contents.eviction.stored_bytes() < 20 * PAGE_BYTES
     check_reads(caller.mirror(packs), caller.library, size=2 * PAGE_BYTES)
     assert not caller.asked
 
@@ -239,7 +239,7 @@ def test_a_trace_has_whole_programs_without_the_pack_or_is_not_made(caller, is_a
 
 def test_only_the_latest_traces_and_those_of_unfinished_jobs_stay(caller):
     contents, digests = caller.contents, []
-    contents.needed = lambda inputs: set(digests[:1])
+    contents.use.needed = lambda inputs: set(digests[:1])
     for number in range(6):
         digests += contents.keep_many([([b"%d" % number], 1)], is_fresh=False)
         cached_packs.CachedPacks(caller.state, contents).note(

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from leoronic.shared import file_status
-from node.contents.content_store import digest_of
 from node.contents.filesystem import OVERFLOW_PREFIX
+from node.contents.hashing import digest_of
 from node.contents.manifest import LARGE_BYTES, LARGE_FILES_MAX, Kind
 from node.errors import InputError
 from node.workspace import snapshot as snapshots

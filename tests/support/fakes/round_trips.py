@@ -13,7 +13,8 @@ from commands.bash.mentions import find_mentions
 from commands.inputs.selection import Selector
 from leoronic.shared.file_choice import FileChoice
 from leoronic.shared.tree import Tree
-from node.contents.content_store import ContentStore, pieces_of
+from node.contents.content_store import ContentStore
+from node.contents.hashing import pieces_of
 from node.contents.manifest import Manifest
 from node.contents.protected import Protected
 from node.delivery.conflicts import Origin

@@ -13,7 +13,7 @@ import pytest
 import sandbox
 from conditions import Condition
 from node import futures
-from node.contents.content_store import pieces_of
+from node.contents.hashing import pieces_of
 from node.loop import Loop, clock
 from node.running import disks
 from node.runs.plain_way import PlainWay
@@ -53,8 +53,9 @@ class Box(Told):
         files.adopt, self.contents = self.adopt, files
         files.opened = lambda digest: open(files.path(digest), "rb", 0)
         files.pieces = lambda digest: pieces_of(files.path(digest))
-        files.make_room = lambda size, age_s: None
-        files.reclaimable_bytes = lambda directory: 0
+        files.eviction = SimpleNamespace(
+            make_room=lambda size, age_s: None, reclaimable_bytes=lambda directory: 0
+        )
         runs = facts.home + "/runs"
 
         def open_way(runs, recorder):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node.contents.content_store import digest_of
+from node.contents.hashing import digest_of
 from node.view.worker.lending import DIRECT_BYTES_MIN, LENT_BYTES_MIN, has_data_layers
 from records.ways import Way
 from tests.support.clusters.every_way import VIEWS, in_ways
