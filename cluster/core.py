@@ -410,7 +410,7 @@ class Core(Node):
 
         The leader and the task's workers need it at once. The *first peer* is the one
         peer that has to know of a run before it starts here (D2), and that keeps a
-        second copy of its end. A clairvoyant counts as the worker of its ghosts' runs.
+        spare copy of its end. A clairvoyant counts as the worker of its ghosts' runs.
         """
         members = self.members
         links = self.members.links

@@ -184,7 +184,7 @@ class Offer(TypedDict):
     # Run key -> seconds, for runs that mostly wait for files.
     waits: Mapping[str, float]
     resting: Sequence[str]  # runs of its own tasks that hardly use the processor
-    securing: bool  # an add waits there until its inputs have a second copy
+    securing: bool  # an add waits there until its inputs have a spare copy
     attended: Sequence[str]  # names of jobs whose users stay; see precautions.py
     processor: Processor
     round_trip: float  # in seconds, to its nearest peer

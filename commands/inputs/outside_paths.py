@@ -5,7 +5,7 @@ and nothing would notice that. So these paths decide where the tasks may run
 (cluster/scheduling/rules/fallbacks.py).
 
 Code is searched with regular expressions, not parsed. A false match usually only keeps
-some machines from the job. A match that counts as *certain* makes the job fail if no
+some machines from the job. A match that counts as certain makes the job fail if no
 machine has views, so that takes more evidence.
 """
 

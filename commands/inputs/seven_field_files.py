@@ -23,7 +23,7 @@ from records.submitter import split_requirement
 
 NOT_FOUND = [*map(os.strerror, (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG))]
 EXAMPLE_CHARS_MAX = 60
-_STAND_IN = File("", "0" * 64, 10**12, 0o777)  # as long as any file's description
+_LONGEST = File("", "0" * 64, 10**12, 0o777)  # as long as any file's description
 
 
 class BadFile(UsageError):
@@ -91,14 +91,14 @@ def _about_separators(path: str, reason: str) -> str:
     return f". Several files are separated by ';'{example}"
 
 
-def with_stand_ins(needs: Needs) -> Needs:
+def with_longest_files(needs: Needs) -> Needs:
     """Return needs as large as they will be once their files are stored."""
     if len(needs.files) > FILES_MAX:
         raise UsageError(
             f"FILES has {len(needs.files):,} files, and the limit is about 6,000, or "
             "fewer with long names. Pack them into an archive, or use leoronic_add"
         )
-    return with_files(needs, [_STAND_IN] * len(needs.files))
+    return with_files(needs, [_LONGEST] * len(needs.files))
 
 
 def with_files(needs: Needs, stored: Sequence[File]) -> Needs:

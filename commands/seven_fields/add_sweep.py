@@ -27,7 +27,7 @@ from records.record import NewTask
 # the command, where the node replaces it by a unique name. No other text of the command
 # can contain it, because every {} there is a placeholder.
 _SENT = "{}"
-_STAND_IN = "leoronic-0123456789ab"  # like a unique name, it needs no quotes
+_ANY_NAME = "leoronic-0123456789ab"  # like a unique name, it needs no quotes
 # Unlike leoronic_map, this command has always treated .bashrc as all extension.
 _FIELDS = Fields(stem=lambda value: re.sub(r"\.[^/.]*\Z", "", value))
 
@@ -111,11 +111,11 @@ class _Sweep:
 
     def _fill_with_copy(self, number: int, value: str, copy: str) -> str:
         """Leave the copy's name unquoted, for the node to find and replace."""
-        pieces = self._template.fill(number, [value], _STAND_IN).split(_STAND_IN)
+        pieces = self._template.fill(number, [value], _ANY_NAME).split(_ANY_NAME)
         others = [file.name for file in self._needs.files]
         command = copy.join(pieces)
-        replaced = renames(command, [*others, copy], lambda _: _STAND_IN)[0]
-        if replaced != renames(_STAND_IN.join(pieces), others, lambda _: _STAND_IN)[0]:
+        replaced = renames(command, [*others, copy], lambda _: _ANY_NAME)[0]
+        if replaced != renames(_ANY_NAME.join(pieces), others, lambda _: _ANY_NAME)[0]:
             raise UsageError(
                 "the file's name cannot be told apart from the rest of COMMAND. "
                 "Rename the file, or add --keep-names"

@@ -135,7 +135,7 @@ class DraftBatch:
         fields.check_command(task.command)
         if task.needs.files:
             plain = task.needs._replace(conditions=())  # They still hold ids.
-            fields.check_needs(seven_field_files.with_stand_ins(plain))
+            fields.check_needs(seven_field_files.with_longest_files(plain))
 
     async def _refuse_forgotten_quotes(self, drafts: list[Draft]) -> None:
         """Catch `python3 train.py` without quotes, which makes train.py the ID."""

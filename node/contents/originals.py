@@ -190,7 +190,7 @@ class Originals:
         fresh = SeenBytes() if summary is None and hides_edits(status) else None
         parts = (
             (offset, min(PIECE_BYTES, stop - offset))
-            for start, stop in reference.ranges
+            for start, stop in reference.spans
             for offset in range(start, stop, PIECE_BYTES)
         )
         for file, offset, piece in self._read(reference, parts):
@@ -198,7 +198,7 @@ class Originals:
                 summary.update(piece)
             if fresh is not None:
                 fresh.add(offset, piece)
-                is_last = offset + len(piece) == reference.ranges[-1][1]
+                is_last = offset + len(piece) == reference.spans[-1][1]
                 if is_last and not self.checks.agrees(reference, file, fresh):
                     raise self._changed(digest, reference.path)
             yield piece

@@ -55,7 +55,7 @@ class Reference(NamedTuple):
     path: str
     added: Stamp
     latest: Stamp  # with which the contents were last found equal
-    # If the content is only a piece: the file's first bytes, and then a later range.
+    # If the content is only a piece: the file's first bytes, and then a later span.
     header_bytes: int = 0
     start: int = 0
     stop: int = 0  # 0: it is the whole file
@@ -66,14 +66,14 @@ class Reference(NamedTuple):
     is_mixed: bool = False  # Its readers may have seen several versions.
 
     @property
-    def ranges(self) -> tuple[tuple[int, int], ...]:
+    def spans(self) -> tuple[tuple[int, int], ...]:
         """Where in the file the parts of the content start and stop."""
         return (0, self.header_bytes), (self.start, self.stop or self.added.size)
 
     @property
     def content_bytes(self) -> int:
         """The size of the content."""
-        return sum(stop - start for start, stop in self.ranges)
+        return sum(stop - start for start, stop in self.spans)
 
 
 class ManifestOutline(NamedTuple):

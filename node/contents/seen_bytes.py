@@ -24,7 +24,7 @@ CRC_POLYNOMIAL = 0xEDB88320  # with x**0 in the highest bit
 
 
 class SeenSpan(NamedTuple):
-    """A range of a file, and its checksums."""
+    """A span of a file, and its checksums."""
 
     start: int
     stop: int
@@ -79,7 +79,7 @@ class SeenBytes:
         return sum(span.stop - span.start for span in self.spans)
 
     def gaps(self, start: int, stop: int) -> list[tuple[int, int]]:
-        """Return the parts of a range that have not been read."""
+        """Return the parts of a span that have not been read."""
         gaps = []
         for span in islice(self.spans, max(self._count_before(start) - 1, 0), None):
             if span.start >= stop:
@@ -115,7 +115,7 @@ class SeenBytes:
         return bisect(self.spans, SeenSpan(offset, offset))
 
     def read(self, fd: int, start: int, stop: int) -> None:
-        """Add a range of an open file. Blocks on the disk."""
+        """Add a span of an open file. Blocks on the disk."""
         for first, end in self.gaps(start, stop):
             for offset in range(first, end, PIECE_BYTES):
                 data = os.pread(fd, min(PIECE_BYTES, end - offset), offset)

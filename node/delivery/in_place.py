@@ -2,8 +2,9 @@
 
 - A database takes it in one transaction (sqlite_files.py).
 - A result that only extends an open file is appended, which destroys nothing.
-- Any other is written over the file. A *mark* beside it says meanwhile that the file
-  may be a mixture, so that a delivery repeated after a crash replaces it all the same.
+- Any other is written over the file. A *rewrite mark* beside it says meanwhile that the
+  file may be a mixture, so that a delivery repeated after a crash still replaces it.
+  same.
 
 After a crash, the repeated delivery keeps the mixture as NAME.~1~; after an interrupted
 append, the whole result becomes NAME.1. So does a result that is a link or would

@@ -9,7 +9,7 @@
 6. Sync the directories. Only then does the result count as delivered.
 
 A renamed file is under its name whole or not at all. After a crash at any point,
-placing the result again completes it without making a second copy of such a file. A
+placing the result again completes it without duplicating such a file. A
 file that fails does not stop the others, but from then on nothing is replaced without a
 backup. If it has failed for want of room, only new files are placed, and the rest waits
 for the next attempt.
@@ -216,7 +216,7 @@ class ResultPlacement:
         self._arrival.disks.check()
         try:
             yield
-        except (OSError, RecursionError) as error:  # in an endless chain of links
+        except (OSError, RecursionError) as error:  # in an endless loop of links
             self.problems.append(f"{self._arrival.shown(entry.path)}: {words(error)}")
             self._note_obstacle(error)
 

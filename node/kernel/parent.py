@@ -22,7 +22,7 @@ Replies are lines:
     exited STATUS CPU PEAK  bash has ended; STATUS is its wait status
     gone CPU PEAK           so has everything that it started (only from a reaper)
 
-A *batch* is several tasks in one view, one after the other. Its request comes with a
+A batch is several tasks in one view, one after the other. Its request comes with a
 *leash* instead of outputs: a pipe that the node closes to let no further task start.
 
     quick STATUS CPU PEAK AT TOOK FOLDER OUT ERR    a task has ended without incident

@@ -4,8 +4,8 @@ A process belongs to a task if any of these holds, so no single trick hides it:
 
 1. It descends from the task's parent process, which adopts orphans (parent.py).
 2. It is in that process's session.
-3. It carries the task's *mark*: a soft limit on file locks, which Linux does not
-   enforce. Processes inherit limits, and /proc shows them.
+3. It carries the task's *process mark*: a soft limit on file locks, which Linux does
+   not enforce. Processes inherit limits, and /proc shows them.
 
 Marks also work once the node and the parent processes are dead, for instance after
 `killall -9 python3`. Then the *orphan killer*, a small sh, kills whatever carries one.

@@ -16,7 +16,6 @@ from node.disk import free_bytes
 from node.futures import NEVER, Event, spawn
 from node.kernel import resources
 from node.loop import Loop, clock
-from node.running.output_capture import FETCHED_S
 from records.compat import NamedTuple, Protocol
 
 ANSWER_S = 3.0  # an inspection that stands still for half of this is hanging
@@ -25,6 +24,7 @@ FRESH_S = 1.0  # an inspection is trusted this long
 AGAIN_S = 5.0  # between two inspections of a disk that fails, or is being printed to
 PROBE_BYTES = 4096
 STALE_BYTES = 2 << 20  # of new outputs; then an inspection is trusted no longer
+FETCHED_S = 60.0  # a newer result may still be on its way home, and is not evicted
 CROWDING_BYTES = 4 << 20  # less in the store is not what a task lacked
 
 HANGS = "a disk doesn't answer"

@@ -17,14 +17,13 @@ from node.contents.content_store import SMALL_OUTPUT_BYTES
 from node.contents.hashing import digest_of
 from node.disk import discard, free_bytes
 from node.loop import Thread
-from node.running.disks import Evictor
+from node.running.disks import FETCHED_S, Evictor
 from records.compat import Protocol
 
 PIPE_BYTES = 256 << 10  # for a large output; all of a user's pipes may hold 64 MiB
 F_SETPIPE_SZ, F_GETPIPE_SZ = 1031, 1032  # in fcntl since Python 3.10
 TAIL_BYTES = 2000  # kept in memory: the last line of stderr says why a task failed
 KEPT_BYTES = 16 << 20  # the start of an endless output; a shorter one is never cut
-FETCHED_S = 60.0  # a newer result may still be on its way home, and is not evicted
 CUT = b"\n[leoronic: %d bytes were dropped here: this node's disk was full]\n"
 CUT_MARK = re.compile(rb"\n\[leoronic: (?:at least )?([0-9]+) bytes were dropped here")
 BASH_PREFIX = re.compile(r"^bash: (-c: )?line \d+: *(\d+ )?")

@@ -1,6 +1,6 @@
 """The state of this node's runs, from their grants to their ends.
 
-A *range* is the runs that were granted together and take turns on the same cores; see
+A range is the runs that were granted together and take turns on the same cores; see
 cluster/scheduling/timing/ranges.py. Most ranges have one run. A *batch* is as many runs
 of a range as their way can prepare at once. A slot starts them one after the other,
 without asking the node. Only the last of them is watched, paused or stopped: whatever

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
         BeginRequest,
         EndAnswer,
         EndRequest,
-        ExpectNotice,
+        ExpectAnnouncement,
         LendRequest,
     )
     from node.view.worker.pack_fetch import PackFetch
@@ -179,14 +179,14 @@ class ViewSession:
         self._awaits_packs = True
         self.on_waiting(True)
         folders = await pack_fetch.folders
-        notice: ExpectNotice = {
+        message: ExpectAnnouncement = {
             "do": "expect",
             "folders": folders,
             "exact": pack_fetch.is_exact,
             "job": sent_begin.request["job"],
             "usage": self._usage.key,
         }
-        self.server.send(notice)
+        self.server.send(message)
         await pack_fetch.done
         self._awaits_packs = False
         self.on_waiting(False)

@@ -38,7 +38,7 @@ class Binary(NamedTuple):
     architecture: str
     libraries: dict[str, list[str]]  # that it needs, each with its symbol versions
     versions: list[str]  # that it defines
-    loaded: list[tuple[int, int]]  # ranges of bytes that loading it probably touches
+    loaded: list[tuple[int, int]]  # spans of bytes that loading it probably touches
 
 
 def read_binary(path: str) -> Binary | None:

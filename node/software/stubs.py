@@ -1,4 +1,4 @@
-"""Stubs: stand-ins on a task's PATH for the programs that this machine lacks.
+"""Stubs: scripts on a task's PATH in place of the programs that this machine lacks.
 
 Whatever language calls one, and whatever becomes of its error, the stub reports the
 call through a FIFO and then waits to be killed. So the task never goes on as if the

@@ -21,7 +21,7 @@ from records.compat import NamedTuple
 
 PLAIN = 0  # the bytes themselves
 DEFLATED = 1  # a zlib stream
-COPIED = 2  # an offset in the *base*, an earlier version that the receiver has
+COPIED = 2  # an offset in the base, an earlier version that the receiver has
 
 BLOCK_BYTES = PIECE_BYTES
 HEAD = struct.Struct(">BII")

@@ -1,6 +1,7 @@
 """A content on its way into the store, which can be read while it arrives.
 
-That lets a file that many nodes need pass down a chain of them in the time of one copy.
+That lets a file that many nodes need pass down a cascade of them in the time of one
+copy.
 """
 
 from __future__ import annotations

@@ -323,7 +323,7 @@ class Transfers:
 
     async def _receive(self, download: Download, is_coming: bool) -> str:
         streams = self._streams
-        if download.is_direct:  # The next node of a chain can follow it meanwhile.
+        if download.is_direct:  # The next node of a cascade can follow it meanwhile.
             streams = await streams.shortest_to(download.source)
         stream = download.stream = streams.open(
             download.source,

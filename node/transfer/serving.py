@@ -32,7 +32,7 @@ from records.compat import NamedTuple
 
 MISSING = "it isn't here"
 RELAY = "relay"  # the node that a ghost asks for the files of its clairvoyant
-COMING_S = 3.0  # how long a node of a chain waits for its own download to begin
+COMING_S = 3.0  # how long a node of a cascade waits for its own download to begin
 SHOWN_BYTES = 256 << 10  # of what a task prints, in one answer
 PACKED_MAX = 100  # packed copies that are kept; each is an open file
 PACKED_S = 60.0  # ... and for how long, after the last one was made or used

@@ -195,7 +195,7 @@ def _line_of(path: str, rows: Folder) -> bytes:
     if line is None:
         size = len(rows) + 1
         line = _lines.put(path, rows, _encode_folder(path, rows), size)
-        # This node will read its own index, and needs no second copy of the rows.
+        # This node will read its own index, and need not hold the rows twice.
         _parsed.put(_key_of(line), line, {path: rows}, size)
     return line
 

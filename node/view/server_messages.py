@@ -3,7 +3,7 @@
 Each message is a JSON object, framed by view_frames.py. Tuples arrive as lists.
 
 A *request* gets one answer. ViewProcess.ask adds an `id` to the request, and the server
-copies it into the answer, so the types leave it out. A *notice* gets no answer.
+copies it into the answer, so the types leave it out. An *announcement* gets no answer.
 
     request   answer
     begin     BeginAnswer or ErrorAnswer
@@ -56,7 +56,7 @@ class EmptyAnswer(TypedDict):
 
 
 class BeginRequest(TypedDict):
-    """Asks the server to show a job's files to a run, until a LeaveNotice."""
+    """Asks the server to show a job's files to a run, until a LeaveAnnouncement."""
 
     do: Literal["begin"]  # novm
     job: str
@@ -157,17 +157,17 @@ class PingRequest(TypedDict):
     id: int  # one that no other request has, since nothing awaits the answer
 
 
-# --- notices of the node --------------------------------------------------------------
+# --- announcements of the node --------------------------------------------------------
 
 
-class LeaveNotice(TypedDict):
+class LeaveAnnouncement(TypedDict):
     """Undoes a BeginRequest, which may have served several runs in a row."""
 
     do: Literal["leave"]  # novm
     job: str
 
 
-class UntraceNotice(TypedDict):
+class UntraceAnnouncement(TypedDict):
     """Abandons the trace that is being made for a job, if there is one."""
 
     do: Literal["untrace"]  # novm
@@ -175,14 +175,14 @@ class UntraceNotice(TypedDict):
     directory: str  # as in TraceRequest
 
 
-class PackNotice(TypedDict):
+class PackAnnouncement(TypedDict):
     """Names a stored pack from which the server may read pages."""
 
     do: Literal["pack"]  # novm
     path: str
 
 
-class TableNotice(TypedDict):
+class TableAnnouncement(TypedDict):
     """Carries, as its body, the table of a pack that this node has not fetched.
 
     The machine may have that pack's pages in its own files.
@@ -191,7 +191,7 @@ class TableNotice(TypedDict):
     do: Literal["table"]  # novm
 
 
-class ExpectNotice(TypedDict):
+class ExpectAnnouncement(TypedDict):
     """Names the folders that a job will probably look into, to be listed early."""
 
     do: Literal["expect"]  # novm
@@ -201,24 +201,24 @@ class ExpectNotice(TypedDict):
     usage: str  # Usage.key
 
 
-# --- notices of the server ------------------------------------------------------------
+# --- announcements of the server ------------------------------------------------------
 
 
-class ReadyNotice(TypedDict):
+class ReadyAnnouncement(TypedDict):
     """Is the server's first message, and says whether it can mount views."""
 
     ready: str  # '' if it can, or else the obstacle
 
 
 @final
-class WaitingNotice(TypedDict):
+class WaitingAnnouncement(TypedDict):
     """Lists the jobs whose runs are now waiting for the caller's files."""
 
     waiting: Sequence[str]
 
 
 @final
-class DenialNotice(TypedDict):
+class DenialAnnouncement(TypedDict):
     """Reports that a process has used a path that the server could not give it."""
 
     denied: str  # the reason; see entries.py
@@ -247,8 +247,12 @@ class CallerAnswer(TypedDict):
 
 
 NodeRequest = Union[BeginRequest, LendRequest, EndRequest, TraceRequest]
-Hint = Union[PackNotice, TableNotice, ExpectNotice, UntraceNotice]  # may be dropped
-NodeMessage = Union[NodeRequest, PingRequest, LeaveNotice, Hint, CallerAnswer]
+Hint = Union[
+    PackAnnouncement, TableAnnouncement, ExpectAnnouncement, UntraceAnnouncement
+]  # may be dropped
+NodeMessage = Union[NodeRequest, PingRequest, LeaveAnnouncement, Hint, CallerAnswer]
 TraceAnswer = Union[TraceGapsAnswer, TraceCostAnswer, TraceStepAnswer, ErrorAnswer]
 ServerAnswer = Union[BeginAnswer, EndAnswer, TraceAnswer, EmptyAnswer]
-ServerEvent = Union[WaitingNotice, DenialNotice, CallerRequest]  # for CallersView
+ServerEvent = Union[
+    WaitingAnnouncement, DenialAnnouncement, CallerRequest
+]  # for CallersView

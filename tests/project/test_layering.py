@@ -343,6 +343,16 @@ def test_no_two_classes_share_a_name():
     assert not {name: found for name, found in modules.items() if len(found) > 1}
 
 
+def test_no_two_modules_define_the_same_term():
+    modules = defaultdict(list)
+    for name, tree in SOURCES.items():
+        italics = r"(?<!\S)\*([a-z][a-z -]+)\*(?!\w)"
+        for term in set(re.findall(italics, ast.get_docstring(tree))):
+            modules[term].append(name)
+    assert len(modules) > 50
+    assert not {term: found for term, found in modules.items() if len(found) > 1}
+
+
 def test_the_core_can_do_no_io_and_read_no_clock_d6():
     found = []
     for name in PURE:

@@ -7,7 +7,7 @@ Broken at once, with the name of the rule:
     S2, S11  a run first appears where it was granted, and a task where it was added; a
              run's worker never changes, and no key is used twice (D8)
     S3, S4   a copy only grows (D7); a finished task changes state only on late news
-    S6       a grant to the leader or its ghost starts only once it has a second copy,
+    S6       a grant to the leader or its ghost starts only once it has a spare copy,
              unless it is routine
     S7       the earliest of a task's duplicate runs is never stopped (D3)
     S8       a run's start and end come from its worker first, and never change
@@ -49,7 +49,7 @@ BY_WORKER = (Phase.STARTED, Phase.RETURNED, Phase.ENDED)
 REQUESTS = ("add", "delete")
 
 CLOCKS = 0.98  # the lowest ratio between the rates of two clocks
-COPY_S = 2.95  # a grant to oneself may start without a second copy after 3 s
+COPY_S = 2.95  # a grant to oneself may start without a spare copy after 3 s
 STALE_S = 30.0  # an order to stop a duplicate reaches a paused worker this late
 # 2 s without progress, plus the progress: two disks of at most 1 s, each behind another
 # write, and a frame of 0.5 s each way.

@@ -1,4 +1,4 @@
-"""Comrades that lose everything with the power are never the second copy (D10)."""
+"""Comrades that lose everything with the power are never the spare copy (D10)."""
 
 import random
 

@@ -154,7 +154,7 @@ def test_inputs_stay_at_home_in_a_short_job_unless_an_add_waits_for_their_copies
 
 
 @pytest.mark.medium
-def test_a_long_job_gets_its_second_copies_while_a_ghost_is_fed():
+def test_a_long_job_gets_its_spare_copies_while_a_ghost_is_fed():
     world = Home(link=WIFI, cores=2, b=1, x=1)
     world.offer("b", draining=True)
     submit(world, world.tasks(150, "1 0", 3 * MB))

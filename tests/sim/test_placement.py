@@ -140,7 +140,7 @@ def test_a_single_task_runs_where_its_input_is_if_that_node_is_idle():
     assert duration(world, job(1, 0.5, own=40 * MB)) < 0.7
     assert begun(world) == ["a"]
     world.run(0.5)
-    assert not world.network.flows  # The second copy of a finished task is cancelled.
+    assert not world.network.flows  # The spare copy of a finished task is cancelled.
 
 
 def test_a_task_that_only_one_node_can_run_gets_its_input_there_first():

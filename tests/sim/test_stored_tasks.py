@@ -12,7 +12,7 @@ FILE = File("data", "%064x" % 1, 10, 0o644)
 LATE = {"conditions": ("worker:tag late",)}  # No node has this tag at first.
 
 
-def test_an_add_is_acknowledged_with_a_second_copy_and_its_files():
+def test_an_add_is_acknowledged_with_a_spare_copy_and_its_files():
     world, other = cluster(3), FILE._replace(digest="%064x" % 2)
     world.disk("b", "hung"), world.disk("c", "hung")
     ticket, acks = world.add("a", files=(FILE,)), world.judge.acks

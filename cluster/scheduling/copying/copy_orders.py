@@ -11,7 +11,7 @@ where, and whether it can start now.
    for less urgent ones, and no spare copy starts on a link that is feeding a worker.
    Sizes are those that travel, after compression or as differences.
 3. The node on which a content originated sends it once. Every later copy comes from a
-   node that has it or is still receiving it, so a shared file flows down a chain.
+   node that has it or is still receiving it, so a shared file flows down a cascade.
    But a source that can send differences comes first, since it sends far less.
 4. After a failure, that node is not sent that content for a time that doubles, and
    another source is preferred.
@@ -287,7 +287,7 @@ class CopyOrders:
         return sorted(best, key=lambda w: len(self._sending.get(w.writer, ())))
 
     def _is_supplied(self, digest: str, writer: str, holders: set[str]) -> bool:
-        """Return whether a node has a content, or an unbroken chain brings it there."""
+        """Return whether a node has a content, or an unbroken cascade brings it."""
         targets = self.under_way.get(digest, {})
         for _ in range(len(targets)):
             if writer not in targets or targets[writer].is_cancelled:

@@ -4,7 +4,7 @@ Small inputs go to every comrade at once. Large ones would saturate the network,
 so the leader orders each copy, in this order of urgency:
 
 1. Feeding: to the worker that will run the task next (prefetch.py).
-2. Second copies (D10): to a comrade that could run the task, waiting tasks first. A
+2. Spare copies (D10): to a comrade that could run the task, waiting tasks first. A
    task is granted where its inputs are, so this copy is usually the only one it needs.
    Only where there is no second disk does a comrade get it in memory instead.
 3. Spreading: to all other comrades, when nothing more urgent is under way. In time any
@@ -44,7 +44,7 @@ ROUND_S = 0.01  # the least time between two rounds ...
 TASK_S = 0.0003  # ... plus this for each task examined, to leave the loop time for more
 CALM_S = 2.0  # between two rounds without a cause, while all cores are busy
 SPREAD_S = 3.0  # between two attempts to spread, while nothing moves
-BATCH = 100  # tasks examined in one round, for second copies and for each spreading
+BATCH = 100  # tasks examined in one round, for spare copies and for each spreading
 STARVED_PER_TASK = 10  # A look at so many lost contents costs as much as one at a task.
 COPIES = 2  # of each input, on comrades (D10)
 
@@ -71,9 +71,9 @@ class Placement:
         self._inventory = scheduler.inventory
         self.transfers = CopyOrders(scheduler, dispatch, owner)
         self._comrades: dict[str, Worker] = {}  # for which the to-do lists were made
-        self._unsafe: deque[str] = deque()  # tasks that may lack a second copy
+        self._unsafe: deque[str] = deque()  # tasks that may lack a spare copy
         self._unspread: dict[str, deque[str]] = {}  # the tasks a comrade may lack
-        self._kept: Counter[str] = Counter()  # a comrade -> second copies given to it
+        self._kept: Counter[str] = Counter()  # a comrade -> spare copies given to it
         self._lost = LostInputs(scheduler)
         self._yielding: dict[object, bool] = {}  # by kind of task, until `_again_at`
         self._met: object = None  # the demand, if the last round left nothing to order
@@ -227,7 +227,7 @@ class Placement:
             self._yielding[kind] = not wants_copy(record, self._owner.now)
         return self._yielding[kind]
 
-    # --- second copies, and spreading -------------------------------------------------
+    # --- spare copies, and spreading --------------------------------------------------
 
     def _copy_once(self, key: str) -> CopyOutcome:
         """See to it that two comrades have each large input, on disks if possible."""
@@ -273,7 +273,7 @@ class Placement:
         missing: list[File],
         keepers: dict[File, set[str]],
     ) -> list[Worker]:
-        """Return the comrades best suited to a second copy, the least loaded first."""
+        """Return the comrades best suited to a spare copy, the least loaded first."""
         record = self._scheduler.queue.records.live[key]
         ranked: dict[tuple[bool, int], list[Worker]] = {}
         for writer, worker in self._comrades.items():

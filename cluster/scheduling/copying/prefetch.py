@@ -244,7 +244,7 @@ class PrefetchRound:
             key=lambda w: (
                 -task.held.get(w.writer, 0),
                 -self._unfilled[w.writer] / max(w.cores, 1),
-                bool(w.clairvoyant),  # A comrade's copy is also a second copy.
+                bool(w.clairvoyant),  # A comrade's copy is also a spare copy.
                 -speed_of(w, self._now),
             ),
         )

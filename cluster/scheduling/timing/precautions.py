@@ -65,7 +65,7 @@ class Precautions:
             if not caller.disk_faults.keys().isdisjoint(record.disks):
                 return False  # Each copy would fail.
         is_awaited = any(worker.is_securing for worker in context.workers.values())
-        return self._room.allows_second_copy(record, now) and (
+        return self._room.allows_spare_copy(record, now) and (
             is_awaited or (self._is_timely(record, now) and self._helps(record, now))
         )
 

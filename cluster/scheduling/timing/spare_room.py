@@ -34,7 +34,7 @@ class SpareRoom:
         self._backlog = backlog
         self._answers: dict[str, RoomForJob] = {}  # by job
 
-    def allows_second_copy(self, record: Record, now: float) -> bool:
+    def allows_spare_copy(self, record: Record, now: float) -> bool:
         """Return whether a task's inputs should be on some other comrade."""
         return not record.needs.data.is_large or self.of(record, now).is_enough
 
@@ -44,7 +44,7 @@ class SpareRoom:
 
     def lacks(self, record: Record, now: float) -> bool:
         """Return whether a task's job is known not to fit."""
-        if self.allows_second_copy(record, now):
+        if self.allows_spare_copy(record, now):
             return False
         return self.of(record, now).is_known
 

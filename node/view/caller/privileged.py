@@ -2,7 +2,7 @@
 
 In a user namespace they start without them, and may then give a wrong answer. So a view
 refuses to read them, which stops the run. A directory view leaves the machine's
-programs as they are, so there a *stand-in* is mounted on each one that a PATH finds.
+programs as they are, so there a stub is mounted on each one that a PATH finds.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from leoronic.shared.remote_mounts import RemoteMounts
 from node.view.entries import FOLDER, FileRow, Folder
 from node.view.places import descent
 
-STAND_IN_MODE = stat.S_IFREG | stat.S_ISUID | 0o755
+STUB_MODE = stat.S_IFREG | stat.S_ISUID | 0o755
 
 
 def is_set_id(mode: int) -> bool:
@@ -35,7 +35,7 @@ def has_capabilities(path: str, mode: int) -> bool:
 
 
 def programs_in(folders: Iterable[str]) -> dict[str, FileRow]:
-    """Return a stand-in for each such program in some folders."""
+    """Return a stub for each such program in some folders."""
     programs: dict[str, FileRow] = {}
     remote = RemoteMounts()
     local = (f for f in folders if f.startswith("/") and not remote.resolve(f)[0])
@@ -56,7 +56,7 @@ def _programs_in(folder: str, stamp: Stamp) -> dict[str, FileRow]:
             gains = is_set_id(mode & ~stat.S_ISUID if is_mine else mode)
             if each.is_file() and (gains or has_capabilities(each.path, mode)):
                 about = status.st_size, status.st_mtime_ns, 0, status.st_ino
-                row = FileRow(STAND_IN_MODE, *about, is_mine=False)
+                row = FileRow(STUB_MODE, *about, is_mine=False)
                 programs[os.path.realpath(each.path)] = row
     return programs
 

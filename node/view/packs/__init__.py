@@ -1,4 +1,4 @@
-"""Packs: the pages that a job's programs touch, sent ahead in one piece.
+"""Packs: the pages that a job's programs touch, sent ahead as one content.
 
 A program uses a small part of its libraries, scattered over hundreds of files, and each
 miss in a view costs a round trip. So the caller remembers which pages and folders each

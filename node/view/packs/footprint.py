@@ -22,7 +22,7 @@ FILE_BYTES_MAX = 2 << 30  # Its mask takes 64 KiB.
 
 
 def span(start: int, end: int) -> int:
-    """Return the mask of the pages that a range of bytes overlaps."""
+    """Return the mask of the pages that a span of bytes overlaps."""
     return max((1 << -(-end // PAGE_BYTES)) - (1 << start // PAGE_BYTES), 0)
 
 

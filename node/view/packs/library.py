@@ -45,7 +45,7 @@ PAGES_BYTES_MAX = 256 << 20  # of one usage, before compression
 FOLDERS_MAX = 2000
 PACKS_MAX = 6  # of one usage; then all but the first are merged
 URGENT_S = 15.0  # for which an add waits with its later inputs
-PIECES_MIN = 4  # fewer are fetched when they are needed
+PAGE_SETS_MIN = 4  # fewer are fetched when they are needed
 WASTE_SHARE, WASTE_BYTES = 0.1, 1 << 19  # a pack with more of both unused is replaced
 
 
@@ -167,7 +167,7 @@ class PackLibrary:
                 if not _is_wasteful(table, lacking, is_strict) and all(is_current):
                     kept.append(digest)
                     for file in (file for file in table if file.path in lacking):
-                        for number, mask, *_ in file.pieces:
+                        for number, mask, *_ in file.page_sets:
                             lacking[file.path] &= ~(mask << number * CHUNK_PAGES)
         return kept
 
@@ -210,7 +210,7 @@ def _affordable(
 
 
 def _is_worth_a_pack(masks: Mapping[str, int]) -> bool:
-    return sum(1 for mask in masks.values() for _ in by_chunk(mask)) >= PIECES_MIN
+    return sum(1 for mask in masks.values() for _ in by_chunk(mask)) >= PAGE_SETS_MIN
 
 
 def _by_owner(masks: Mapping[str, int], scope: Scope) -> Iterator[dict[str, int]]:
@@ -226,10 +226,12 @@ def _is_wasteful(
 ) -> bool:
     total = waste = 0
     for file in table:
-        for piece in file.pieces:
-            used = wanted.get(file.path, 0) >> piece.number * CHUNK_PAGES
-            waste += piece.size * count(piece.mask & ~used) // count(piece.mask)
-            total += piece.size
+        for page_set in file.page_sets:
+            used = wanted.get(file.path, 0) >> page_set.number * CHUNK_PAGES
+            waste += (
+                page_set.size * count(page_set.mask & ~used) // count(page_set.mask)
+            )
+            total += page_set.size
     is_much = waste > max(WASTE_SHARE * total, WASTE_BYTES)
     return waste == total or (is_strict and is_much)
 

@@ -1,9 +1,9 @@
 """A pack as one content. All of it may block.
 
-    pieces | table (compressed JSON) | length of the table
+    page sets | table (compressed JSON) | length of the table
 
-A *piece* is some pages of one chunk, compressed. The table has its hash, so a machine
-with the same system file needs only the table.
+A *page set* is some pages of one chunk, compressed. The table has its hash, so a
+machine with the same system file needs only the table.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from records.checks import sequence, string
 from records.compat import NamedTuple
 
 
-class Piece(NamedTuple):
+class PageSet(NamedTuple):
     """Some pages of a chunk."""
 
     number: int  # of the chunk
@@ -37,7 +37,7 @@ class PackedFile(NamedTuple):
     path: str
     size: int
     version: str  # see entries.version_key
-    pieces: Sequence[Piece]
+    page_sets: Sequence[PageSet]
 
 
 def _pages_in(mask: int) -> list[int]:
@@ -53,37 +53,37 @@ def select(chunk: bytes, mask: int) -> bytes:
 class PackWriter:
     """A pack in the making.
 
-    Most programs share their libraries, and compressing is most of the work. So a piece
-    with the same hash in one of the `earlier` packs is copied from there.
+    Most programs share their libraries, and compressing is most of the work. So a page
+    set with the same hash in one of the `earlier` packs is copied from there.
     """
 
     def __init__(self, earlier: Iterable[str]) -> None:
         self._table: list[PackedFile] = []
         self._size = 0
-        self._earlier: dict[str, tuple[Piece, str]] = {}  # by hash, with its pack
+        self._earlier: dict[str, tuple[PageSet, str]] = {}  # by hash, with its pack
         for pack in earlier:
             with suppress(OSError, ValueError):
                 for file in parse_table(read_table(pack)):
-                    self._earlier.update((p.hash, (p, pack)) for p in file.pieces)
+                    self._earlier.update((p.hash, (p, pack)) for p in file.page_sets)
 
     def add(
         self, path: str, row: FileRow, parts: Iterable[tuple[int, int, bytes]]
     ) -> bytes:
-        """Return the pieces of a file, given the numbers, masks and bytes of chunks.
+        """Return the page sets of a file, given the numbers, masks and bytes of chunks.
 
         After an exception from `parts`, the file is simply not in the pack.
         """
-        pieces = []
+        page_sets = []
         body = bytearray()
         for number, mask, chunk in parts:
             pages = select(chunk, mask)
             summary = entries.short_hash(pages)
             data = self._compressed(pages, summary)
             offset = self._size + len(body)
-            pieces.append(Piece(number, mask, offset, len(data), summary))
+            page_sets.append(PageSet(number, mask, offset, len(data), summary))
             body += data
         version = entries.version_key(path, row)
-        self._table.append(PackedFile(path, row.size, version, pieces))
+        self._table.append(PackedFile(path, row.size, version, page_sets))
         self._size += len(body)
         return bytes(body)
 
@@ -93,7 +93,7 @@ class PackWriter:
         return data if is_intact else zlib.compress(pages, 1)
 
     def end(self) -> bytes:
-        """Return what follows the pieces."""
+        """Return what follows the page sets."""
         table = entries.pack(self._table)
         return table + LENGTH.pack(len(table))
 
@@ -102,23 +102,28 @@ def parse_table(data: bytes) -> list[PackedFile]:
     """Parse a table. Raises ValueError."""
     return [
         PackedFile(
-            string(path), whole(size), string(version), [*map(_piece, sequence(pieces))]
+            string(path),
+            whole(size),
+            string(version),
+            [*map(_page_set, sequence(page_sets))],
         )
-        for path, size, version, pieces in map(sequence, sequence(entries.unpack(data)))
+        for path, size, version, page_sets in map(
+            sequence, sequence(entries.unpack(data))
+        )
     ]
 
 
-def _piece(value: object) -> Piece:
+def _page_set(value: object) -> PageSet:
     number, mask, offset, size, summary = sequence(value)
     place = whole(offset), whole(size, 0, 2 * entries.CHUNK_BYTES)
-    return Piece(whole(number), whole(mask, 1, WHOLE_CHUNK), *place, string(summary))
+    return PageSet(whole(number), whole(mask, 1, WHOLE_CHUNK), *place, string(summary))
 
 
 class PackedPages:
     """The pages in several packs, by the names of their chunks."""
 
     def __init__(self) -> None:
-        self._pieces: dict[str, dict[Piece, str]] = {}  # each with its pack, or ''
+        self._page_sets: dict[str, dict[PageSet, str]] = {}  # each with its pack, or ''
         self._packs: set[str] = set()
 
     def add_pack(self, path: str) -> None:
@@ -131,25 +136,27 @@ class PackedPages:
     def add_table(self, table: bytes, pack: str = "") -> None:
         """Add a table. Without its pack, it refers to this machine's own files."""
         for file in parse_table(table):
-            for piece in file.pieces:
-                pieces = self._pieces.setdefault(f"{file.version}.{piece.number}", {})
-                pieces[piece] = pack or pieces.get(piece, "")
+            for each in file.page_sets:
+                page_sets = self._page_sets.setdefault(
+                    f"{file.version}.{each.number}", {}
+                )
+                page_sets[each] = pack or page_sets.get(each, "")
 
     def mask_of(self, name: str) -> int:
         """Return which pages of a chunk are listed."""
         mask = 0
-        for piece in self._pieces.get(name, ()):
-            mask |= piece.mask
+        for each in self._page_sets.get(name, ()):
+            mask |= each.mask
         return mask
 
     def pages(self, name: str, path: str) -> dict[int, bytes]:
         """Return the pages of a chunk that are really here, by their numbers in it."""
         pages: dict[int, bytes] = {}
-        for piece, pack in list(self._pieces.get(name, {}).items()):
-            data = _from_pack(piece, pack) if pack else _from_own(piece, path)
-            pages.update(split(data, piece.mask))
+        for each, pack in list(self._page_sets.get(name, {}).items()):
+            data = _from_pack(each, pack) if pack else _from_own(each, path)
+            pages.update(split(data, each.mask))
             if not data:
-                del self._pieces[name][piece]
+                del self._page_sets[name][each]
                 self._packs.discard(pack)
         return pages
 
@@ -160,17 +167,19 @@ def split(data: bytes, mask: int) -> dict[int, bytes]:
     return {page: data[start : start + PAGE_BYTES] for page, start in starts}
 
 
-def _stored(piece: Piece, pack: str) -> bytes:
+def _stored(page_set: PageSet, pack: str) -> bytes:
     with suppress(OSError), open(pack, "rb", 0) as file:
-        return os.pread(file.fileno(), piece.size, piece.offset)
+        return os.pread(file.fileno(), page_set.size, page_set.offset)
     return b""
 
 
-def _from_pack(piece: Piece, pack: str) -> bytes:
-    return chunk_cache.inflate(_stored(piece, pack))
+def _from_pack(page_set: PageSet, pack: str) -> bytes:
+    return chunk_cache.inflate(_stored(page_set, pack))
 
 
-def _from_own(piece: Piece, path: str) -> bytes:
-    chunk = chunk_cache.own_chunk(path, piece.number) if places.is_system(path) else b""
-    data = select(chunk, piece.mask)
-    return data if entries.short_hash(data) == piece.hash else b""
+def _from_own(page_set: PageSet, path: str) -> bytes:
+    chunk = (
+        chunk_cache.own_chunk(path, page_set.number) if places.is_system(path) else b""
+    )
+    data = select(chunk, page_set.mask)
+    return data if entries.short_hash(data) == page_set.hash else b""

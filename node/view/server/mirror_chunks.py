@@ -90,8 +90,8 @@ class MirrorChunks:
                     self.fetch(path, row, ahead)
                 return data
         if name in self._requests.denied:
-            may_stand_in = self._requests.may_stand_in(self._requests.denied[name])
-            data = local_programs.chunk(path, row, number) if may_stand_in else b""
+            may_use_own = self._requests.may_use_own(self._requests.denied[name])
+            data = local_programs.chunk(path, row, number) if may_use_own else b""
             if len(data) == size:
                 return data
             raise self._requests.denied[name]

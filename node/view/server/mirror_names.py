@@ -167,7 +167,7 @@ class MirrorNames:
             denial = self._requests.denied[path]
             trace = self._requests.source.trace
             folder = trace.listing(path) if trace and denial.why == AWAY else None
-            if folder is None and self._requests.may_stand_in(denial):
+            if folder is None and self._requests.may_use_own(denial):
                 folder = local_programs.listing(path, self.seen.get(path))
             if folder is None:
                 raise denial

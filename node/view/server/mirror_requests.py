@@ -48,7 +48,7 @@ class MirrorRequests:
         self.asked: set[str] = set()  # paths of directories, and names of chunks
         self.denied: dict[str, Denied] = {}  # likewise, until all waiters have seen it
 
-    def may_stand_in(self, denial: Denied) -> bool:
+    def may_use_own(self, denial: Denied) -> bool:
         """Return whether this machine's equal copy of a program may be read instead."""
         return denial.why == AWAY and self.source.scope.is_program(denial.path)
 

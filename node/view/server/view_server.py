@@ -53,7 +53,7 @@ if TYPE_CHECKING:
         EndRequest,
         Hint,
         NodeMessage,
-        ReadyNotice,
+        ReadyAnnouncement,
         ServerAnswer,
         ServerEvent,
         TraceRequest,
@@ -90,7 +90,7 @@ class ViewJob:
         self.plan = plan
         self.source = source
         self.mirrors: list[Mirror] = []
-        self.stand_ins: Mirror | None = None  # see privileged.py
+        self.set_id_stubs: Mirror | None = None  # see privileged.py
         self.directory = ""  # where it is mounted
         self.machine: MachineTree | None = None
         self.coverage = Coverage(index.scope)
@@ -110,7 +110,7 @@ class ViewJob:
     @property
     def trees(self) -> list[Mirror]:
         """All mirrors that are mounted for the job."""
-        return [*self.mirrors, *filter(None, [self.stand_ins])]
+        return [*self.mirrors, *filter(None, [self.set_id_stubs])]
 
     def lend(self, stored: Mapping[str, tuple[str, int]]) -> None:
         """Read some paths of the directory from these files, each at an offset."""
@@ -451,7 +451,7 @@ class ViewServer:
         shown = ShownTree(mirror, top, follows, False, request["native_code"])
         job.directory = trees.show(shown)
         if request["may_gain_rights"] and os.geteuid() and not is_full:
-            self._add_stand_ins(job)
+            self._add_set_id_stubs(job)
         earlier = self._earlier_like(job) if is_full else None
         if earlier is None or earlier.machine is None:
             self._make_ready(job, None, is_full)
@@ -481,15 +481,17 @@ class ViewServer:
 
         job.source.ask(mirror.hand_over(job.source), on_answer)
 
-    def _add_stand_ins(self, job: ViewJob) -> None:
+    def _add_set_id_stubs(self, job: ViewJob) -> None:
         """Let a directory view notice the machine's set-id programs."""
         prefixes = job.index.scope.prefixes if job.source.is_local else ()
         folders = [each + end for each in prefixes for end in ("", "/bin", "/sbin")]
         programs = privileged.programs_in([*os.get_exec_path(), *SYSTEM_PATH, *folders])
-        job.stand_ins = Mirror(
+        job.set_id_stubs = Mirror(
             job.source, self._cache, (), privileged.as_tree(programs)
         )
-        top = self._data.show(ShownTree(job.stand_ins, "/", lambda path: False, True))
+        top = self._data.show(
+            ShownTree(job.set_id_stubs, "/", lambda path: False, True)
+        )
         steps = [["bind if there", top + path, path] for path in programs]
         job.plan = job.plan._replace(steps=[*steps, *job.plan.steps])
 
@@ -594,8 +596,8 @@ def _try_listening() -> None:
 
 
 def _ready_notice(obstacle: str) -> bytes:
-    notice: ReadyNotice = {"ready": obstacle}
-    return framed(notice)
+    message: ReadyAnnouncement = {"ready": obstacle}
+    return framed(message)
 
 
 def main(arguments: list[str]) -> int:

@@ -19,7 +19,7 @@ from records.checks import DIGEST, flag, sequence, string
 from records.record import Content
 
 RECENT_MAX = 6  # packs of other jobs in which pages are sought too
-# On demand, a piece costs a whole chunk and a round trip.
+# On demand, a page set costs a whole chunk and a round trip.
 LACKING_SHARE = 0.15
 
 
@@ -104,10 +104,12 @@ class PackFetch:
         for pack, table in tables.items():
             lacking = 0
             for file in parse_table(table):
-                for piece in () if local_programs.may_have(*file[:2]) else file.pieces:
-                    name = f"{file.version}.{piece.number}"
-                    if piece.mask & ~here.mask_of(name) and not self._cache.has(name):
-                        lacking += piece.size
+                for each in (
+                    () if local_programs.may_have(*file[:2]) else file.page_sets
+                ):
+                    name = f"{file.version}.{each.number}"
+                    if each.mask & ~here.mask_of(name) and not self._cache.has(name):
+                        lacking += each.size
             if lacking > LACKING_SHARE * pack.size and self._contents.has_spare_room():
                 packs.append(pack)
         return packs

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
         BeginAnswer,
         BeginRequest,
         CallerRequest,
-        DenialNotice,
+        DenialAnnouncement,
         ErrorAnswer,
         ServerEvent,
     )
@@ -185,7 +185,7 @@ class CallersView:
             self._leave_spare()
             self._on_denied(event)
 
-    def _on_denied(self, denial: DenialNotice) -> None:
+    def _on_denied(self, denial: DenialAnnouncement) -> None:
         """Tell the run whose process was denied a path.
 
         If that process is gone, all runs of its job are repeated, and none fails.

@@ -28,11 +28,11 @@ if TYPE_CHECKING:
         EndRequest,
         ErrorAnswer,
         Hint,
-        LeaveNotice,
+        LeaveAnnouncement,
         LendRequest,
         NodeRequest,
         PingRequest,
-        ReadyNotice,
+        ReadyAnnouncement,
         ServerEvent,
         TraceAnswer,
         TraceRequest,
@@ -106,7 +106,7 @@ class ViewProcess:
         return answer
 
     def send(
-        self, message: Hint | LeaveNotice | PingRequest, body: bytes = b""
+        self, message: Hint | LeaveAnnouncement | PingRequest, body: bytes = b""
     ) -> None:
         """Send a message without awaiting an answer."""
         self._write(message, body)
@@ -145,7 +145,7 @@ class ViewProcess:
             self._missed = 0
             for head, _ in take_messages(self._received):
                 if "ready" in head:
-                    self.ready.resolve(cast("ReadyNotice", head)["ready"])
+                    self.ready.resolve(cast("ReadyAnnouncement", head)["ready"])
                 elif "id" not in head:
                     self._on_message(cast("ServerEvent", head))
                 elif head["id"] in self._answers:

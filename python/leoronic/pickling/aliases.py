@@ -41,8 +41,8 @@ def _used_by_functions(module: types.ModuleType) -> set[str]:
     for cls in [member for member in members if issubclass(type(member), type)]:
         members += vars(cls).values() if cls.__module__ == module.__name__ else ()
     return {
-        chain[0]
+        dotted[0]
         for member in members
         if type(member) is types.FunctionType and member.__globals__ is vars(module)
-        for chain in usage_of(member.__code__).chains
+        for dotted in usage_of(member.__code__).dotted_names
     }

@@ -38,7 +38,7 @@ class Import(NamedTuple):
 class CodeUsage(NamedTuple):
     """What a code object refers to, including the functions nested in it."""
 
-    chains: tuple[tuple[str, ...], ...]  # a global and its attributes: os, path, join
+    dotted_names: tuple[tuple[str, ...], ...]  # as os, path, join: a global comes first
     stored: frozenset[str]  # globals that it assigns
     imports: tuple[Import, ...]
     names: frozenset[str]  # of all globals and attributes
@@ -49,7 +49,7 @@ class CodeUsage(NamedTuple):
 @lru_cache(maxsize=4096)
 def usage_of(code: CodeType) -> CodeUsage:
     """Analyse a code object. The result is the same for every version of Python."""
-    chains: set[tuple[str, ...]] = set()
+    dotted_names: set[tuple[str, ...]] = set()
     stored: set[str] = set()
     imports: list[Import] = []
     names: set[str] = set()
@@ -60,7 +60,7 @@ def usage_of(code: CodeType) -> CodeUsage:
         names.update(unit.co_names)
         for index, step in enumerate(steps):
             if step.opname in LOADS:
-                chains.add((step.argval, *_attributes(steps, index + 1)))
+                dotted_names.add((step.argval, *_attributes(steps, index + 1)))
             elif step.opname in (*ATTRIBUTES, "IMPORT_FROM"):
                 if steps[index + 1].opname not in CALLS or steps[index + 1].arg:
                     attributes.add(step.argval)
@@ -73,7 +73,7 @@ def usage_of(code: CodeType) -> CodeUsage:
             elif step.opname == "LOAD_CONST":  # unlike co_consts, without docstrings
                 strings.update(_strings_in(step.argval))
     return CodeUsage(
-        tuple(sorted(chains)),
+        tuple(sorted(dotted_names)),
         frozenset(stored),
         tuple(imports),
         frozenset(names),

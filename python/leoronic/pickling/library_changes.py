@@ -303,7 +303,7 @@ def _affected_by(function: LibraryPath) -> list[str]:
     for one in todo:
         if type(one) is not types.FunctionType:
             continue
-        for first, *rest in usage_of(one.__code__).chains:
+        for first, *rest in usage_of(one.__code__).dotted_names:
             value = one.__globals__.get(first)
             if type(value) is types.ModuleType and any(map(SETTER.fullmatch, rest)):
                 if not modules.is_standard(value.__name__):

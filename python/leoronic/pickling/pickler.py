@@ -394,7 +394,9 @@ class Packer(pickle.Pickler):
                 self.uses.packages.add(name)
             return Reduction(restore.module_namespace, name), ()
         self.uses.code["", function.__code__] = None
-        used = sorted({chain[0] for chain in usage_of(function.__code__).chains})
+        used = sorted(
+            {dotted[0] for dotted in usage_of(function.__code__).dotted_names}
+        )
         own_globals = tuple((key, namespace[key]) for key in used if key in namespace)
         return self._once(namespace, restore.new_namespace, name), own_globals
 

@@ -128,7 +128,7 @@ class WatchedEnviron(type(os.environ)):  # type: ignore[misc]
 
 
 class ByName(type):
-    """The type of a stand-in for a category of warnings, which needs no import."""
+    """The type of a substitute for a category of warnings, which needs no import."""
 
     def __subclasscheck__(cls, other: type) -> bool:
         return cls.__name__ in map(_name_of, other.__mro__)

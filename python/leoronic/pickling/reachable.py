@@ -73,7 +73,7 @@ class Unsent(NamedTuple):
     owner: object
     name: str
     label: str
-    outline: bytes
+    sketch: bytes
     is_used: bool  # False if the code could reach it only by a computed name
 
 
@@ -118,8 +118,8 @@ class Reachable:
         self.packages = self._required_packages()
         self.python = PYTHON if self.uses.needs_same_python else ""
         self.key = self._make_key()
-        outlines = (one.outline for one in self.unsent.values())
-        self.version = digest_of(self.key, *sorted(self.versions().values()), *outlines)
+        sketches = (one.sketch for one in self.unsent.values())
+        self.version = digest_of(self.key, *sorted(self.versions().values()), *sketches)
 
     def is_current(self) -> bool:
         """Return whether no global has been assigned since; mutation is not noticed."""
@@ -156,8 +156,8 @@ class Reachable:
         self._follow_imports(usage, package)
         if not module:
             return  # The function carries its globals itself.
-        for chain in usage.chains:
-            self._follow_chain(module, chain)
+        for dotted in usage.dotted_names:
+            self._follow_dotted(module, dotted)
         for name in sorted(usage.stored):
             self.stored.add((module, name))
             self._bind_global(module, name, is_required=False)
@@ -168,9 +168,9 @@ class Reachable:
         if _reaches_any_global(module, usage):
             self._bind_module(module)
 
-    def _follow_chain(self, module: str, chain: tuple[str, ...]) -> None:
+    def _follow_dotted(self, module: str, dotted: tuple[str, ...]) -> None:
         """Follow `a.b.c` for as long as it leads through modules."""
-        for name in chain:
+        for name in dotted:
             value = vars(sys.modules[module]).get(name)
             inner = value.__name__ if isinstance(value, types.ModuleType) else ""
             is_module = bool(inner) and sys.modules.get(inner) is value
@@ -325,28 +325,28 @@ class Reachable:
         try:
             if not _is_imported(owner):
                 raise remaking.NotRemade
-            outline = self._note_unsent(owner, name, value, is_used=True)
-            makers = remaking.modules_that_make(module, value, outline)
+            sketch = self._note_unsent(owner, name, value, is_used=True)
+            makers = remaking.modules_that_make(module, value, sketch)
         except remaking.NotRemade as reason:
             text = f"the value of {_title(owner, name)} can't be sent: {why}{reason}"
             raise pickle.PicklingError(f"{text}. {remaking.REMEDY}") from why
         for maker in sorted(makers):
             remaking.announce(f"{_title(owner, name)} can't be pickled", maker)
         self.uses.imported |= makers
-        outline.uses.blobs.clear()
-        self._todo.append(outline.uses)
+        sketch.uses.blobs.clear()
+        self._todo.append(sketch.uses)
         self.is_constant = False
         self.size += REMAKING_BYTES
 
     def _note_unsent(
         self, owner: object, name: str, value: object, is_used: bool
-    ) -> remaking.Outline:
-        outline = remaking.Outline(_title(owner, name), value)
-        data = json.dumps(outline.parts).encode()
+    ) -> remaking.Sketch:
+        sketch = remaking.Sketch(_title(owner, name), value)
+        data = json.dumps(sketch.parts).encode()
         self.unsent[owner, name] = Unsent(
             owner, name, _title(owner, name), data, is_used
         )
-        return outline
+        return sketch
 
     def _bind(
         self,
@@ -424,7 +424,7 @@ class Reachable:
             executed[name] = modules.source_of(name) or executed[name]
         parts += [f"{name} {executed[name].text}" for name in sorted(executed)]
         parts += sorted(
-            one.outline.decode() for one in self.unsent.values() if one.is_used
+            one.sketch.decode() for one in self.unsent.values() if one.is_used
         )
         parts += map(repr, sorted(self.variables.items()))
         if self.names & READS_ARGUMENTS:
@@ -441,8 +441,8 @@ class Reachable:
     def needs(self) -> str:
         """Return a key that is equal for snapshots which the same nodes can load."""
         own = {module for module, _ in self.uses.code} | self.uses.imported
-        outlines = (one.outline for one in self.unsent.values() if one.is_used)
-        return digest_of(self.python, *self.packages, *sorted(own), *outlines)
+        sketches = (one.sketch for one in self.unsent.values() if one.is_used)
+        return digest_of(self.python, *self.packages, *sorted(own), *sketches)
 
 
 def _reaches_any_global(module: str, usage: CodeUsage) -> bool:
@@ -453,7 +453,7 @@ def _reaches_any_global(module: str, usage: CodeUsage) -> bool:
         return True  # Its expressions name the caller's variables.
     namespace = vars(sys.modules[module])
     found = []
-    for first, *rest in usage.chains:
+    for first, *rest in usage.dotted_names:
         value = namespace.get(first, vars(builtins).get(first))
         for name in rest:
             if type(value) is types.ModuleType:

@@ -2,7 +2,7 @@
 
 That gives the value as it was after the import, so the script must not have changed it
 since. The script refuses if one of its statements may have. A node refuses if the
-*outline* of its value, which is all that can be read of it, differs from the script's.
+*sketch* of its value, which is all that can be read of it, differs from the script's.
 Neither is proof, so the user is also warned.
 """
 
@@ -39,7 +39,7 @@ class NotRemade(Exception):
     """A new value would differ from the script's; the text says why, or is empty."""
 
 
-class Outline:
+class Sketch:
     """The readable parts of a value, in a form that another process can compare."""
 
     def __init__(self, name: str, value: object) -> None:
@@ -142,9 +142,9 @@ def _data_in(cls: type, instance: object) -> Iterable[tuple[str, object]]:
 # --- in the script --------------------------------------------------------------------
 
 
-def modules_that_make(module: str, value: object, outline: Outline) -> set[str]:
+def modules_that_make(module: str, value: object, sketch: Sketch) -> set[str]:
     """Return the modules whose import gives an equivalent value, or raise NotRemade."""
-    if any(map(_is_irreplaceable, outline.opaque)) or not modules.is_unedited(module):
+    if any(map(_is_irreplaceable, sketch.opaque)) or not modules.is_unedited(module):
         raise NotRemade
     steps = [step for step in PastSteps().steps if _changes(step, value)]
     for step in steps:
@@ -231,10 +231,10 @@ _checked: dict[tuple[object, str], bytes] = {}  # Later, calls may change the va
 
 
 def check(owner: object, name: str, label: str, parts: bytes, is_used: bool) -> None:
-    """Compare a value that an import has made with the outline of the script's."""
+    """Compare a value that an import has made with the sketch of the script's."""
     if _checked.get((owner, name)) == parts:
         return
-    here = Outline(label, vars(owner).get(name)).parts
+    here = Sketch(label, vars(owner).get(name)).parts
     for path, expected in json.loads(parts).items():
         if here.get(path, expected) != expected:  # Versions differ in their attributes.
             reason = f"{label} can't be sent, and an import gives another {path} than "

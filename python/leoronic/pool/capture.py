@@ -43,7 +43,7 @@ NAME_CHARS = 99
 class PickledPart(NamedTuple):
     """A function or an argument, pickled."""
 
-    stand_in: object  # what represents it in the call's pickle
+    token: object  # what represents it in the call's pickle
     digest: str  # the same in every run of the script; "" in a pool without a name
     uses: Uses
 
@@ -263,16 +263,16 @@ class Capturer:
             part = known[id(value)][1]
             if not mutable.isdisjoint(part.uses.mutable):
                 whole = self._pack((function, args, kwargs))
-                return pickle.dumps(whole.stand_in, PROTOCOL), whole.digest, whole.uses
+                return pickle.dumps(whole.token, PROTOCOL), whole.digest, whole.uses
             mutable.update(part.uses.mutable)
             if uses is head.uses:
                 uses = Uses()
                 uses.add(head.uses)
             uses.add(part.uses)
-            values[index] = part.stand_in
+            values[index] = part.token
             digests.append(part.digest)
         named = dict(zip(kwargs, values[len(args) :]))
-        data = pickle.dumps((head.stand_in, values[: len(args)], named), PROTOCOL)
+        data = pickle.dumps((head.token, values[: len(args)], named), PROTOCOL)
         return data, digest_of(*digests) if self._is_named else "", uses
 
     # --- globals ----------------------------------------------------------------------

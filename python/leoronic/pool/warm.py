@@ -47,7 +47,7 @@ class WarmWorkers:
         self._backlog = backlog
         self._worker_links = worker_links
         self._pacing = Pacing(link.status, backlog)
-        self._has_had_standin = False
+        self._has_had_starter = False
         self._numbers = itertools.count(1)
         self._wanted_at = time.monotonic()  # when calls were last pending
         self._tended_at = time.monotonic()
@@ -79,7 +79,7 @@ class WarmWorkers:
             self._start_locally()
         most = status.own_slots if lends_core else self._pacing.most_workers(workers)
         self._start_workers(most + lends_core)
-        self._start_standin()
+        self._start_starter()
 
     def tend(self, has_cancelled: bool, why_all_go: str) -> None:
         """Collect the files of idle workers, and end the unwanted ones."""
@@ -107,7 +107,7 @@ class WarmWorkers:
     ) -> None:
         is_queued = self._link.status.state(worker.task) == "waiting"
         is_surplus = time.monotonic() > self._wanted_at + SURPLUS_S
-        if worker.is_standin and (obstacle or not self._all_are_cold()):
+        if worker.is_starter and (obstacle or not self._all_are_cold()):
             is_surplus = True
         if why_all_go or (is_queued and is_surplus):
             self._worker_links.stop(worker)
@@ -278,22 +278,22 @@ class WarmWorkers:
     def _all_are_cold(self) -> bool:
         """Return whether the ordinary workers are all starting on other machines."""
         workers = [
-            w for w in self._worker_links.workers if not (w.is_leaving or w.is_standin)
+            w for w in self._worker_links.workers if not (w.is_leaving or w.is_starter)
         ]
         return bool(workers) and all(
             self._link.status.is_away(w.task) and (w.writer is None or w.rehearsed)
             for w in workers
         )
 
-    def _start_standin(self) -> None:
+    def _start_starter(self) -> None:
         """The script's machine was busy, but may be free before the others are warm."""
         call = self._backlog.head()
         status = self._link.status
-        if call is None or self._has_had_standin or not status.home:
+        if call is None or self._has_had_starter or not status.home:
             return
         if len(self._worker_links.workers) < status.own_slots and self._all_are_cold():
             worker = self._worker_for(call)
-            worker.is_standin = self._has_had_standin = True
+            worker.is_starter = self._has_had_starter = True
             self._worker_links.workers.append(worker)
             self._link.spawn(self._add(call, [worker]))
 
@@ -313,7 +313,7 @@ class WarmWorkers:
             )
         borrowed = [one.name for one in link.status.nodes if one.is_borrowed]
         excluded = [*self._backlog.unfit.get(model.needs, ()), *model.avoids, *borrowed]
-        if workers[0].is_standin:
+        if workers[0].is_starter:
             excluded += {one.name for one in link.status.nodes} - {link.status.home}
         missed = list(self._backlog.missed)
         task_request = TaskRequest(

@@ -43,7 +43,7 @@ class WorkerRecord:
         self.view = view
         self.is_updated = False  # It has had another view.
         self.has_writing_peers = False  # Other workers have written files in its life.
-        self.is_standin = False  # It is to run at home while the others are starting.
+        self.is_starter = False  # It is to run at home while the others are starting.
         self.hello = Hello("", "")
         self.writer: asyncio.StreamWriter | None = None  # None until it has connected
         self.is_leaving = False  # it gets no more calls

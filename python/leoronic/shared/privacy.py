@@ -6,7 +6,7 @@ Sending, serving and traces all ask `PrivacyFilter.reason_to_withhold`:
 2. Any other known credential stays.
 3. So does a file of mode 0600 or 0400, unless it is in a folder that the user has sent
    expressly, or the umask makes every file so.
-4. So does any file in a *closed* folder below the directory, which only its owner may
+4. So does any file in a *closed folder* below the directory, which only its owner may
    enter. The same exceptions apply, and naming anything in the folder opens it.
 
 Whoever withholds a file must keep its name visible, so that a task which opens it is

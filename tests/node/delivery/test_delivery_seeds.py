@@ -5,7 +5,7 @@ Every text that the user or a task writes is unique, so it can be traced.
 D17  A text that is in the directory before a delivery is there afterwards, unless the
      rules allow that particular task to replace it.
 D16  After a delivery without problems, each file of the result is under its name or
-     under one that the notes mention. A crash on the way makes no second copy.
+     under one that the notes mention. A crash on the way duplicates nothing.
 
 Histories also run on a disk that ignores case, with names that differ only in case. Two
 more tests cover links, and forged results from a borrowed node.

@@ -93,7 +93,7 @@ def test_other_files_are_withheld_except_from_the_callers_own_node(home, name):
     assert read(source, home / name, file_service.HOME) != entries.WITHHELD
 
 
-def test_standing_in_the_home_directory_does_not_open_it(home):
+def test_starterg_in_the_home_directory_does_not_open_it(home):
     assert read(source_in(home, "."), home / "diary") == entries.WITHHELD
 
 

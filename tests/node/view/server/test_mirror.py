@@ -58,7 +58,7 @@ def test_a_mount_point_that_the_caller_lacks_is_empty():
 
 
 @pytest.mark.parametrize("is_program, later_ns", [(True, 0), (True, 1), (False, 0)])
-def test_without_the_caller_only_the_same_program_stands_in(
+def test_without_the_caller_only_the_same_program_is_read(
     tmp_path, is_program, later_ns
 ):
     path = tmp_path / "module"
