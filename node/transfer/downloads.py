@@ -77,6 +77,7 @@ class Download:
         self.packed = PackedCopy()
         self._part = None
         self._has_ended = False
+        self._news = 0
 
     def finish(self, error: str) -> None:
         """Tell those who wait for it how it ended."""
@@ -119,10 +120,10 @@ class Download:
     ) -> Iterator[Block]:
         """In a thread: yield the content as it arrives; OSError if the download fails.
 
-        The reader checks the digest itself.
+        The reader checks the digest itself. It gets nothing before this node does: in a
+        ring of followers, their signs of life would otherwise circle for ever.
         """
-        with self._progress:
-            self._progress.wait_for(lambda: self._part or self._has_ended)
+        self._wait_for_news(0)
         part = self._part
         if part is None:
             raise OSError(FAILED)
@@ -148,7 +149,7 @@ class Download:
 
     def _wait_for_news(self, seen: int) -> None:
         with self._progress:
-            self._progress.wait_for(lambda: self._news > seen)
+            self._progress.wait_for(lambda: self._news != seen)
 
 
 def open_base(contents: ContentStore, base: str, stack: ExitStack) -> BinaryIO | None:

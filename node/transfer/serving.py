@@ -90,7 +90,7 @@ class ContentServer:
         _check(digest)
         _check(request.base or digest)
         small = None if request.is_file else await self._store.output(digest)
-        blocks = await self._blocks(request) if small is None else None
+        blocks = await self._blocks(request, stream.to) if small is None else None
         if blocks is not None:
             return await self._send(stream, request, blocks)
         if request.is_file:
@@ -122,7 +122,9 @@ class ContentServer:
         if not stream.error:
             self._store.contents.use.on_served([digest])
 
-    async def _blocks(self, request: ContentRequest) -> Iterator[Block] | None:
+    async def _blocks(
+        self, request: ContentRequest, reader: str
+    ) -> Iterator[Block] | None:
         """Return a file's blocks for a thread to read, or None if it is not here."""
         digest = request.digest
         until = self._loop.clock() + COMING_S
@@ -139,9 +141,9 @@ class ContentServer:
                 return self._read(request, packed, None)
             if await self._store.disk.submit(originals.knows, digest):
                 return map(plain, originals.pieces(digest))
-            if not request.is_coming:
-                return None  # Two nodes that ask each other must not both wait.
             download = self.downloads.get(digest, download)
+            if not request.is_coming or (download and download.source == reader):
+                return None  # Two nodes that ask each other must not both wait.
             if download is not None:
                 return self._read(request, download.packed, download)
             if self._loop.clock() >= until:

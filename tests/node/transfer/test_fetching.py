@@ -1,7 +1,9 @@
 """Fetching contents among three nodes with real stores, over streams in memory."""
 
 import os
+from contextlib import suppress
 from pathlib import Path
+from queue import Empty
 
 import pytest
 
@@ -11,7 +13,7 @@ from node.contents.hashing import DIGEST, digest_of
 from node.futures import spawn
 from node.store import Store
 from node.transfer import packing, serving
-from node.transfer.fetching import AGAIN_S, BATCH_MAX, Transfers
+from node.transfer.fetching import AGAIN_S, BATCH_MAX, STALL_S, Transfers
 from tests.support.fakes.stream_network import Net, Node
 
 MIB = 1 << 20
@@ -175,7 +177,21 @@ def test_a_node_passes_a_file_on_while_it_is_still_receiving_it(net):
     assert a.files() == b.files() == {digest: data} and not a.failed
 
 
-def test_an_abandoned_fetch_leaves_nothing_and_fails_the_rest_of_its_chain(net):
+@pytest.mark.parametrize("ring, wait_s", [("ab", 0), ("abc", STALL_S + 1)])
+def test_nodes_that_follow_each_other_in_a_ring_give_up(net, ring, wait_s):
+    """The leader and a job's caller both choose sources for its packs."""
+    digest = digest_of(bytes(MIB))
+    for name, source in zip(ring, ring[1:] + ring):
+        net.nodes[name].transfers.fetch(digest, MIB, source, is_spare=False)
+    with suppress(Empty):
+        while len(net.frames) < 2000:
+            net._soon.get(timeout=0.1)()
+    assert len(net.frames) < 20, "They send each other signs of life for ever."
+    net.advance(wait_s)
+    assert all(net.nodes[name].failed == [digest] for name in ring)
+
+
+def test_an_abandoned_fetch_leaves_nothing_and_fails_the_rest_of_its_cascade(net):
     a, b, c = net.nodes.values()
     digest = c.put(bytes(24 * MIB))
     b.transfers.fetch(digest, 24 * MIB, "c", is_spare=False)
