@@ -45,6 +45,12 @@ class LocalContents:
         if is_planned and holding.presence is not Presence.HERE:
             self._report(digest, Presence.HERE, holding.source)
 
+    def on_copied(self, digest: str, source: str) -> None:
+        """Learn that a stored content is a copy of another node's, and no original."""
+        holding = self._holding(digest)
+        if holding.presence is Presence.HERE and not holding.source:
+            self._report(digest, Presence.HERE, source, holding.estimates)
+
     def on_dropped(self, digest: str) -> None:
         """Learn that a content was deleted from this node's disk."""
         self.files.discard(digest)

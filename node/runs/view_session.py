@@ -258,7 +258,7 @@ class ViewSession:
         whole = {self.in_parts[p]: key for p, key in answer["whole"].items()}
         for entry, key in whole.items():
             if self._files.expects_more(self._record):
-                await self._views.assemble(entry, key)
+                await self._views.assemble(entry, key, self.job.caller.node)
         return report._replace(whole=tuple(entry.digest for entry in whole))
 
     def _with_coverage(self, answer: EndAnswer, report: ViewReport) -> ViewReport:

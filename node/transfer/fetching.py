@@ -65,6 +65,9 @@ class TransferListener(Protocol):
     def on_fetch_failed(self, digest: str) -> None:
         """A `fetch` ended without the content."""
 
+    def on_copied(self, digest: str, source: str) -> None:
+        """A content has come from that node in another way than as a download."""
+
     def on_sent(self, digest: str, size: int) -> None:
         """Another node has received this many more bytes of a content."""
 
@@ -187,6 +190,10 @@ class Transfers:
         self._gathered = []
         for wanted in gathered:
             self._enqueue(wanted)
+
+    def on_assembled(self, digest: str, source: str) -> None:
+        """Learn that a view's chunks have become a file. Others then get it here."""
+        self._core.local_contents.on_copied(digest, source)
 
     def abandon(self, digest: str) -> None:
         """Stop getting a file, unless a `find` is waiting for it."""

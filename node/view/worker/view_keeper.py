@@ -234,7 +234,7 @@ class ViewKeeper:
         found = await self._parts.transfers.find(file.digest, file.size, node, True)
         return found is not None
 
-    async def assemble(self, entry: Entry, version: str) -> None:
+    async def assemble(self, entry: Entry, version: str, caller: str) -> None:
         """Store a file of which the cache has every chunk, so that it travels once."""
         cache = ChunkCache(self._parts.config.home)
         contents = self._parts.site.contents
@@ -248,6 +248,7 @@ class ViewKeeper:
 
         with suppress(OSError):  # The leader then orders a copy, if one fits.
             await self._loop.in_thread(store)
+            self._parts.transfers.on_assembled(entry.digest, caller)
 
     async def _find_index(self, digest: str, size: int) -> None:
         if digest not in self._parts.site.contents.held:
