@@ -51,7 +51,6 @@ from node.contents.manifest import (
 )
 from node.contents.permissions import with_audience
 from node.errors import InputError
-from node.workspace.loading import load_manifest
 from records.compat import NamedTuple
 from records.needs import MANIFEST_NAME, File, Layer, Needs
 
@@ -148,17 +147,6 @@ def _stored_before(
     if not digest or not contents.equals(digest, _read(contents, path, name)):
         return ""
     return digest if contents.renew(digest, status.st_size) else ""
-
-
-def stored_versions(contents: ContentStore, needs: Needs) -> dict[str, str]:
-    """Return the version of each file and link that a stored task was sent."""
-    versions = {}
-    for layer in layers_of(needs):
-        entries = load_manifest(contents.path(layer.manifest)).entries
-        for path in layer.only or entries:
-            if path in entries and entries[path].kind is not Kind.DIRECTORY:
-                versions[path] = entries[path].version
-    return versions
 
 
 def layers_of(needs: Needs) -> Sequence[Layer]:

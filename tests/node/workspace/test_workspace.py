@@ -16,8 +16,7 @@ from node.errors import InputError
 from node.workspace import snapshot as snapshots
 from node.workspace import workspace as workspaces
 from node.workspace.result_index import EarlierResult, ResultIndex
-from node.workspace.snapshot import Snapshot, store_file, stored_versions
-from records.needs import Needs, Workspace
+from node.workspace.snapshot import Snapshot, store_file
 from tests.support.fakes.round_trips import RoundTrips, tree, write
 
 LARGE = "x" * LARGE_BYTES
@@ -90,8 +89,6 @@ def test_tasks_share_bundles_but_see_only_their_own_files_each_read_once(
     assert tree(built(machine, inputs[599].layers).path) == expected
     for file in inputs[599].files:
         assert os.path.getsize(machine.contents.path(file.digest)) == file.size
-    needs = Needs(files=inputs[599].files, workspace=Workspace(inputs[599].layers))
-    assert stored_versions(machine.contents, needs).keys() == expected.keys()
 
 
 def test_a_record_stays_small_however_many_files_a_task_has(machine, home, monkeypatch):
