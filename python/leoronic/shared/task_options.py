@@ -176,7 +176,7 @@ TASK_OPTIONS = (
         ALL, OTHER, V1_0, field="priority", value=Integer(-1_000_000, 1_000_000),
     ),
     TaskOption(
-        "--race", "let an idle core run a second copy of a slow task",
+        "--race", "repeat slow tasks on idle cores; effects may happen twice",
         SHELL, START, V1_3, field="race",
     ),
     TaskOption(
