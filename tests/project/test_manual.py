@@ -26,6 +26,11 @@ PATHS += sorted(CHECKOUT.glob("docs/**/*.md"))
 PAGES = {str(p.relative_to(CHECKOUT)): p.read_text(encoding="utf-8") for p in PATHS}
 README_LINES_MAX = 120
 GUIDE_WORDS_MAX = 3000  # twenty minutes
+# The scope is frozen, so a new rule should replace an old one.
+WORDS_MAX = {
+    ("docs/reference/",): 30_000,
+    ("docs/performance.md", "docs/developers/benchmarks.md"): 3100,
+}
 CONTRIBUTING = "docs/developers/contributing.md"
 INDEXES = "README.md", "docs/reference/README.md", "docs/developers/internals.md"
 DEVELOPERS_PAGES = [page for page in PAGES if page.startswith("docs/developers/")]
@@ -36,7 +41,7 @@ FUNCTIONS_SHOWN = {
         + ["get_all_files"]
     ],
     "docs/reference/install.md": ["leoronic_run"],  # where the functions are explained
-    "docs/upgrading.md": ["leoronic_stop"],  # typed in version 1.0
+    "docs/older-releases.md": ["leoronic_stop"],  # typed in version 1.0
     "docs/developers/changes.md": ["leoronic_count"] * 3,  # source code
 }
 EXAMPLE_FILES = {"commands/tasks/count.py", "leoronic.py", "re.py", "train.py"}
@@ -60,6 +65,12 @@ def test_the_guide_is_short_and_each_section_begins_with_something_to_type():
     assert len(PAGES["docs/guide.md"].split()) <= GUIDE_WORDS_MAX
     starts = "```sh\n", "```console\n$ "
     assert [name for name, text in GUIDE.items() if not text.startswith(starts)] == []
+
+
+@pytest.mark.parametrize("paths", WORDS_MAX)
+def test_the_reference_and_the_figures_stay_short(paths):
+    texts = [text for page, text in PAGES.items() if page.startswith(paths)]
+    assert sum(len(text.split()) for text in texts) <= WORDS_MAX[paths]
 
 
 def test_the_readme_and_the_guide_need_no_term_of_the_reference():
@@ -146,7 +157,7 @@ def test_the_readme_starts_with_two_commands_and_then_the_original_interface():
 def test_the_readmes_speeds_are_those_of_the_page_on_performance():
     table = PAGES["docs/performance.md"].split("\n## ")[1].split("\n\n")[2]
     rows = [line.split("|") for line in table.splitlines()[2:]]
-    speeds = [f"{row[3].split()[0]} |{row[5]}|" for row in rows]
+    speeds = [f"{row[3].split()[0]} |{row[4]}|" for row in rows]
     assert len(speeds) == 6
     for short, long in zip(speeds[::2], speeds[1::2]):
         assert f"| {long} {short}\n" in PAGES["README.md"]
@@ -206,7 +217,8 @@ def test_contributing_lists_every_folder():
 
 
 def test_the_page_on_tests_lists_every_folder():
-    folders = [*CHECKOUT.glob("tests/[a-z]*"), *CHECKOUT.glob("tests/support/[a-z]*")]
+    parents = "tests", "tests/support", "tests/system", "tests/lab"
+    folders = [path for top in parents for path in CHECKOUT.glob(top + "/[a-z]*")]
     names = [str(p.relative_to(CHECKOUT / "tests")) for p in folders if p.is_dir()]
     assert [name for name in names if f"`{name}/" not in PAGES["tests/README.md"]] == []
 
