@@ -19,7 +19,8 @@ Each line imports only the lines below it:
     source, settings    modules and `messages`, so they must not move
     messages            what a script and its tasks send each other
     modules             which modules are the user's own, and their source
-    control             `ask`
+    control,            names that moved to shared/
+    task_options
     shared/             what the node imports too; the rest is optional
 
 The names below are imported on first use, because workers and nodes need none of them.
@@ -37,6 +38,7 @@ if not sys.platform.startswith(("linux", "android")):
     )
 
 if TYPE_CHECKING:
+    from . import task_options  # noqa: F401  An update then knows that it is ours.
     from .calls import Future, TaskDied
     from .control import ask
     from .executor import Cluster, Table

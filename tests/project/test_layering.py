@@ -80,7 +80,7 @@ LAYERS = {
         pilot""",
     "python": """leoronic snakemake_executor_plugin_leoronic""",
     "python.leoronic": """shared
-        classes control messages modules restore settings source
+        classes control messages modules restore settings source task_options
         pickling
         inputs
         calls
@@ -133,6 +133,7 @@ FEATURE_WORDS = {
 # Files that share a name, because they are the same thing for two owners.
 SAME_THING = {
     "control": "the control port: its server, its client, and the public name of that",
+    "task_options": "the table of options, and its former place",
     "errors": "the errors that end a program, and those that end a verb",
 }
 # The part of the Python package that the node's code imports too.

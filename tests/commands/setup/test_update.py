@@ -103,6 +103,8 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_re
     released = program.list_files(str(first.program))
     expected = {path for path in released if path.startswith("python/")}
     expected.discard("python/leoronic/on_node/tracer.py")  # No script imports it.
+    if release in SINCE_1_5:  # Its scripts import all that they need at their start.
+        expected.clear()
     expected.update(program.list_files())
     with cluster:
         ghost.start()
@@ -151,6 +153,20 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_re
         assert (code, out.count(b": updated")) == (0, 3), err
         assert all(map(is_new, cluster.nodes))
         assert files_of(cluster.nodes[1].program) == files_of(first.program)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", SINCE_1_5, ids=lambda each: each.commit)
+def test_a_running_script_of_a_release_makes_its_first_pool_after_an_update(release):
+    node = Member()
+    give_release(node, release)
+    updating = ["bash", str(node.program / "leoronic"), "update", str(CHECKOUT)]
+    step = f"import subprocess; subprocess.run({updating}, stdout=2, check=True)\nwith"
+    with node:
+        (node.directory / "script.py").write_text(POOL_SCRIPT.replace("with", step))
+        client = {"PYTHONPATH": str(node.program / "python")}
+        code, out, err = node.sh('"$LEORONIC_PYTHON" script.py', 200, env=client)
+        assert (code, out) == (0, b"[1, 4, 9]\n") and b": updated" in err, err
 
 
 @pytest.mark.slow

@@ -12,6 +12,7 @@ from records.ways import Way
 from tests.support import requires
 from tests.support.clusters.every_way import in_ways
 from tests.system.scheduling.test_sealed_runs import (
+    SETTINGS_OF_NODES,  # noqa: F401
     add_all,
     await_why,
     closed_gate,
