@@ -12,7 +12,7 @@ from node.view.server.open_files import OpenFiles
 from node.view.trace_file import TraceFile
 from node.view.view_frames import Head
 
-FILE_BYTES = 8 << 10  # take about as long to transfer as one more file to handle
+FILE_BYTES = 8 << 10  # Handling one more file takes about as long as sending these.
 
 OnAnswer = Callable[[Head, bytes], None]
 
