@@ -99,13 +99,10 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_re
     for node in cluster.all:
         give_release(node, release)
     (first.program / "commands/mine.py").write_text("mine")
-    # The release's Python clients stay, for scripts that are still running.
-    released = program.list_files(str(first.program))
-    expected = {path for path in released if path.startswith("python/")}
-    expected.discard("python/leoronic/on_node/tracer.py")  # No script imports it.
-    if release in SINCE_1_5:  # Its scripts import all that they need at their start.
-        expected.clear()
-    expected.update(program.list_files())
+    expected = set(program.list_files())
+    if release is V1_2:  # Its Python clients stay. Later releases remove theirs.
+        released = program.list_files(str(first.program))
+        expected.update(path for path in released if path.startswith("python/"))
     with cluster:
         ghost.start()
         line = cluster.ledger.task("t{}", gated=True) + "; echo {} >{}.out"
