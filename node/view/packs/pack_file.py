@@ -100,17 +100,15 @@ class PackWriter:
 
 def parse_table(data: bytes) -> list[PackedFile]:
     """Parse a table. Raises ValueError."""
+    files = map(sequence, sequence(entries.unpack(data)))
     return [
-        PackedFile(
-            string(path),
-            whole(size),
-            string(version),
-            [*map(_page_set, sequence(page_sets))],
-        )
-        for path, size, version, page_sets in map(
-            sequence, sequence(entries.unpack(data))
-        )
+        PackedFile(string(path), whole(size), string(version), _page_sets(sets))
+        for path, size, version, sets in files
     ]
+
+
+def _page_sets(value: object) -> list[PageSet]:
+    return [_page_set(each) for each in sequence(value)]
 
 
 def _page_set(value: object) -> PageSet:

@@ -104,9 +104,9 @@ class PackFetch:
         for pack, table in tables.items():
             lacking = 0
             for file in parse_table(table):
-                for each in (
-                    () if local_programs.may_have(*file[:2]) else file.page_sets
-                ):
+                if local_programs.may_have(file.path, file.size):
+                    continue
+                for each in file.page_sets:
                     name = f"{file.version}.{each.number}"
                     if each.mask & ~here.mask_of(name) and not self._cache.has(name):
                         lacking += each.size
