@@ -75,21 +75,24 @@ class KeptCopies:
         spawn(self._look())
 
     async def _look(self) -> None:
+        is_done = False
         try:
-            with suppress(
-                OSError, RuntimeError
-            ):  # The disk's watch reports its faults.
-                await self._trim()
+            with suppress(OSError, RuntimeError):  # The disk's watch reports faults.
+                is_done = await self._trim()
         finally:
             self._is_busy = False
+        if not is_done:  # No change here may show that it is time.
+            self._look_in(self._again_s)
+            self._again_s = min(2 * self._again_s, AGAIN_S_MAX)
 
-    async def _trim(self) -> None:
+    async def _trim(self) -> bool:
+        """Remove copies beyond the bound; return whether no further look is needed."""
         contents = self._contents
         began = self._loop.clock()
         counts_chunks = not self._core.executor.mine
         digests = await self._store.disk.submit(self._candidates, counts_chunks)
         if not digests:
-            return
+            return True
         asked_at = self._loop.clock()
         surplus = await self._surplus_among(digests)
         self._look_s = min(self._loop.clock() - asked_at, 1.0)
@@ -97,10 +100,10 @@ class KeptCopies:
             digest for digest in surplus if contents.use.is_fresh(digest, ADDING_S)
         }
         counts_chunks &= not self._core.executor.mine
-        await self._loop.in_thread(self._remove, surplus - fresh, counts_chunks, began)
-        if fresh or contents.use.is_ghosts:  # No change here will show that it is time.
-            self._look_in(self._again_s)
-            self._again_s = min(2 * self._again_s, AGAIN_S_MAX)
+        fits = await self._loop.in_thread(
+            self._remove, surplus - fresh, counts_chunks, began
+        )
+        return fits and not (fresh or contents.use.is_ghosts)
 
     async def _surplus_among(self, digests: set[str]) -> set[str]:
         own = self._core.surplus_among(digests)
@@ -149,7 +152,8 @@ class KeptCopies:
             self._chunks = changed_ns, ChunkCache(self._store.home).trim(0, most)
         return self._chunks[1]
 
-    def _remove(self, surplus: set[str], counts_chunks: bool, began: float) -> None:
+    def _remove(self, surplus: set[str], counts_chunks: bool, began: float) -> bool:
+        """Return whether the rest fits. A copy that was used since `began` stays."""
         contents = self._contents
         now = time.time()
         sizes = {digest: contents.held.get(digest, 0) for digest in surplus}
@@ -158,7 +162,7 @@ class KeptCopies:
         if counts_chunks:  # They include programs, which every later job would miss.
             bound -= self._chunk_bytes(max(bound - total, bound // 2))
         if total <= bound:
-            return
+            return True
 
         def burden(digest: str) -> tuple[bool, float]:
             size = sizes[digest]
@@ -170,3 +174,4 @@ class KeptCopies:
             with suppress(OSError):
                 contents.drop_to_outline(digest, began)
             total -= 0 if digest in contents.held else sizes[digest]
+        return total <= bound
