@@ -65,7 +65,7 @@ def type_(lan):
 
 
 @pytest.mark.ci
-def test_everyday_jobs_beside_a_machine_that_has_only_its_own_programs(type_):
+def test_everyday_jobs_beside_a_machine_that_has_only_its_own_programs(type_, lan):
     requires.programs("convert")
     type_("leoronic join --set VIEW=off ann@old3")
     assert "comrade" not in type_(commands("Setting up")[2])
@@ -90,6 +90,9 @@ def test_everyday_jobs_beside_a_machine_that_has_only_its_own_programs(type_):
             screen = type_(command)
             data = re.findall(r"(?m)^[\w. ]+$", shown)
             assert all(line in screen for line in data), (title, command)
+    # Any of them may have run the seven-field task, and `leave` would keep its file.
+    for machine in lan.all:
+        machine.check("rm -f ~/leoronic-work/sorted")
     assert "merged" in type_("leoronic logs --stderr 'pears[b.txt]'")
     type_(*commands("Recipes"), *commands("Closing the laptop"), "leoronic jobs")
 
