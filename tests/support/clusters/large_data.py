@@ -5,6 +5,7 @@ import shlex
 from contextlib import suppress
 from hashlib import md5
 
+from records.record import SMALL_BYTES
 from tests.support.helpers import until
 
 LIMIT_BYTES = 1 << 20
@@ -43,10 +44,18 @@ def stored(node):
 
 
 def await_bound(*nodes, besides=0):
-    """Wait until the copies on some nodes are within the bound."""
+    """Wait until the copies on some nodes are within the bound.
+
+    Small contents do not count. A call that adds no task leaves its manifests for ten
+    minutes, in addition to the bound, and earlier tests have used the same nodes.
+    """
+
+    def size(node):
+        return sum(len(data) for data in stored(node) if len(data) > SMALL_BYTES)
+
     until(
         "the copies are within the bound",
-        lambda: all(sum(map(len, stored(n))) <= LIMIT_BYTES + besides for n in nodes),
+        lambda: all(size(node) <= LIMIT_BYTES + besides for node in nodes),
     )
 
 
