@@ -177,6 +177,17 @@ def _open_blobs(folder: str) -> dict[str, int]:
     return {name: os.open(f"{folder}/{name}", os.O_RDONLY) for name in names}
 
 
+def _prepare_for_exit() -> None:
+    """Load the library that glibc needs if a daemon thread wakes while Python exits.
+
+    Only some tasks would load it, so the job's trace could lack it.
+    """
+    with suppress(ImportError, OSError):
+        import ctypes
+
+        ctypes.CDLL("libgcc_s.so.1")
+
+
 def main() -> int:
     """Run the task that the command line names."""
     name = sys.argv[2].partition(":")[0]
@@ -204,4 +215,5 @@ def main() -> int:
             blob.seek(0)
             return blob.read()
 
+    _prepare_for_exit()
     return run_calls(Runner(plan, here, read_blob, problem), plan.calls[name])

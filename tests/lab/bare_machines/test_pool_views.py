@@ -204,11 +204,17 @@ def is_safe(caller):
 
 def test_a_named_pool_goes_on_in_views_while_the_scripts_machine_is_off():
     text = """
-import sys, time, rare
+import sys, threading, time, rare
 from leoronic import Cluster
 
+def tick():
+    while True:
+        time.sleep(0.0001)
+
 def call(x):
-    time.sleep(3)
+    time.sleep(3.2)
+    if x > 5:  # It wakes while Python exits, as the task's own thread sometimes does.
+        threading.Thread(target=tick, daemon=True).start()
     return rare.VALUE + x + int(open("../k").read())
 
 pool = Cluster("away")
