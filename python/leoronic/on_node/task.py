@@ -180,7 +180,8 @@ def _open_blobs(folder: str) -> dict[str, int]:
 def _prepare_for_exit() -> None:
     """Load the library that glibc needs if a daemon thread wakes while Python exits.
 
-    Only some tasks would load it, so the job's trace could lack it.
+    Only some tasks would load it, so the job's trace could lack it. This comes after
+    the calls, whose packages may bring a newer version of it.
     """
     with suppress(ImportError, OSError):
         import ctypes
@@ -215,5 +216,6 @@ def main() -> int:
             blob.seek(0)
             return blob.read()
 
+    code = run_calls(Runner(plan, here, read_blob, problem), plan.calls[name])
     _prepare_for_exit()
-    return run_calls(Runner(plan, here, read_blob, problem), plan.calls[name])
+    return code

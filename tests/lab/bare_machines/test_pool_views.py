@@ -195,6 +195,20 @@ print("submitted", pool.submit(lambda: rare.VALUE).result())
         assert (code, out) == (0, b"submitted 100\n"), err
 
 
+def test_a_call_can_still_load_its_own_libgcc():
+    text = """
+from leoronic import Cluster
+
+def is_loaded():
+    return "libgcc_s" in open("/proc/self/maps").read()
+
+print(Cluster("own").submit(is_loaded).result())
+"""
+    with bare_lan(Setup()) as lan:
+        install(lan.first)
+        assert lan.first.check(RUN, script_in(lan.first, "own", text)) == "False\n"
+
+
 def is_safe(caller):
     jobs = json.loads(caller.call("leoronic_jobs", "--json"))
     return all(
