@@ -5,6 +5,7 @@ import os
 import pytest
 
 from commands.following.progress import MAY_LEAVE, MUST_STAY, TO_LEAVE_SOONER
+from roles.gauges import measure_processor
 from tests.support.clusters.nodes import Member
 from tests.support.faults.lan_faults import on_a_terminal
 from tests.support.helpers import until
@@ -46,11 +47,13 @@ def test_a_map_finishes_without_its_caller_which_is_notified_on_its_return(is_gh
 
 @pytest.mark.ci
 def test_a_waiting_map_gets_a_costly_trace_only_once_its_user_may_be_leaving():
-    with bare_lan(Setup(), is_drained=False) as lan:
+    # A faster processor may spend more on a trace, so a quota gives it the usual pace.
+    usual = Setup(share=min(measure_processor(1).pace, 1))
+    with bare_lan(usual, is_drained=False) as lan:
         caller, worker = lan.all
         program_bytes, folder = 120_000_000, caller.folder("work")
         caller.check(f"truncate -s {program_bytes} ~/tools/bin/figures")
-        line = "leoronic_map --name job 'figures /dev/null; sleep 2' -- {1..60}"
+        line = "leoronic_map --name job 'figures /dev/null; sleep 2; : {}' -- {1..200}"
 
         def advice():
             return b" ".join(caller.sh("leoronic_why job")[2].split()).decode()
