@@ -27,6 +27,7 @@ class OutputReader:
     ) -> None:
         self.unread: dict[str, None] = {}  # the tasks, in the order of printing
         self.outputs: dict[str, Sequence[Content]] = {}  # of the finished ones, if any
+        self.last = ""  # This task counts as unread until the client has written it.
         self._streams = streams
         self._on_finished = on_finished
 
@@ -72,7 +73,8 @@ class Readers:
 
     def tasks(self) -> set[str]:
         """Return the keys of the tasks whose output has yet to be printed."""
-        return {key for reader in self.active for key in reader.unread}
+        lasts = {reader.last for reader in self.active if reader.last}
+        return lasts.union(*(reader.unread for reader in self.active))
 
     def digests(self) -> set[str]:
         """Return the outputs that exist and have yet to be printed."""

@@ -53,8 +53,9 @@ class UnreadOutputs:
 
     async def expect(self, records: TaskList) -> None:
         """Keep the outputs of these tasks."""
-        if not self._has_streams:
+        if not (self._has_streams and records):
             return
+        self._reader.last = records.keys[-1]
         self._reader.unread.update(zip(records.keys, repeat(None)))
         for number, record in enumerate(records, 1):
             self._reader.note(newest(self._call.core, record))

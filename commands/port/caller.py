@@ -167,6 +167,10 @@ class Caller:
         """Whether the call is a user's run, map or add, whose shell can be asked."""
         return self.can_ask and self.umask is not None
 
+    async def await_written(self) -> None:
+        """Wait until the client has written all output so far. It works in order."""
+        await self.has_variable("BASHPID")
+
     async def exported_digest(self) -> bytes:
         """Return a hash that changes with the exported variables, or b""."""
         reply = self._ask("D", "listing", "its variables")

@@ -247,8 +247,9 @@ async def attend(
         except Refused:
             notes.gaps.report(call)
             raise
-    if notes.file and not (remaining or notes.flaws()):
-        notes.file.settle(call, has_failures=State.FAILED in failures.states())
+        if notes.file and not (remaining or notes.flaws()):
+            await call.caller.await_written()  # A suspended shell may never do so.
+            notes.file.settle(call, has_failures=State.FAILED in failures.states())
     await notes.programs.report()
     refusal = notes.disks.refusal
     notes.conclude(has_failures=bool(failures or remaining or refusal))

@@ -46,11 +46,18 @@ class Night:
         code, out, err = self.node.sh(script, cwd=self.folder)
         return code, (out + err).decode()
 
-    def interrupt(self, redirection='>"my scores"'):
+    def interrupt(self, redirection='>"my scores"', before=":"):
         """Kill the map's shell in the middle of a line; return its messages."""
         cut_short = 'until grep -qsx score "my scores"; do sleep 0.05; done'
-        line = f"{self.line()} {redirection} & {cut_short}; kill -9 %1"
-        return on_terminal(self.node, f"cd {self.name}; {line}")
+        line = f"{self.line()} {redirection} & {cut_short}; {before}; kill -9 %1"
+        text = on_terminal(self.node, f"cd {self.name}; {line}")
+        # A killed process has its connection until it has had the processor once more.
+        until("the node has lost the map", lambda: self.name in self.lacking(), 20)
+        return text
+
+    def lacking(self):
+        """Return what `jobs` says about incomplete files."""
+        return self.node.sh("leoronic jobs")[2].decode()
 
     def finish(self):
         self.gate.touch()
@@ -118,6 +125,15 @@ def test_what_the_file_had_before_stays(cluster, night, redirection):
     other = cluster.nodes[1]
     assert night.follow(night.why(other), other) == 0
     assert night.file.read_text() == "score 1\nof yesterday\n" + WHOLE
+
+
+def test_output_that_a_suspended_shell_never_wrote_is_still_missing(night):
+    ended = f"touch {shlex.quote(str(night.gate))}; leoronic wait {night.name}"
+    refused = f"leoronic logs {night.name} --complete; echo code $?."
+    text = night.interrupt(before=f"kill -STOP %1; {ended}; sleep 0.5; {refused}")
+    assert "code 1." in text and "still printing" in " ".join(text.split())
+    assert night.file.read_text() != WHOLE
+    assert night.follow(night.finish()) == 0 and night.file.read_text() == WHOLE
 
 
 def test_a_file_that_was_edited_after_the_advice_is_left_alone(night):
