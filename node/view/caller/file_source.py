@@ -65,6 +65,7 @@ SAMPLE_BYTES = 4096  # of a chunk, to see whether compressing it is worth the ti
 SHARED_S = 3.0
 NAMES_PER_LOOKUP = 100  # Listing so many costs as much as one request.
 LOOKUPS_MIN = 12  # Few tasks need fewer names of a folder.
+TAKES_MAX = 4  # attempts to store files that are disturbed meanwhile
 FUTURE_NS = 10**9  # a later time is a clock's fault, not a change
 
 
@@ -457,7 +458,21 @@ class FileSource:
     def take(
         self, requester: Requester, needed: Sequence[str], optional: Sequence[str]
     ) -> TakenFiles:
-        """Store files of the directory as they were at the add, unless withheld."""
+        """Store files of the directory as they were at the add, unless withheld.
+
+        A chmod during the copy looks like a change, and only a new look tells which.
+        """
+        for _ in range(TAKES_MAX - 1):
+            try:
+                return self._take_once(requester, needed, optional)
+            except Denied as denial:
+                if denial.why != CHANGED:
+                    raise
+        return self._take_once(requester, needed, optional)
+
+    def _take_once(
+        self, requester: Requester, needed: Sequence[str], optional: Sequence[str]
+    ) -> TakenFiles:
         top = self._scope.directory
         sources = {}
         rows = {}
