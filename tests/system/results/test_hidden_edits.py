@@ -141,14 +141,17 @@ def test_both_names_of_a_large_file_are_removed(caller):
 )
 def test_a_new_status_does_not_disturb_a_job(caller, action, name, values):
     files, gate = library(caller.folder), Gate(caller)
-    line = f"f={name}; {{ head -c 9; {gate.line}; cat; echo; }} <$f >$f.n; mv $f.n $f"
+    # A run on a dummy must not begin the action: a file that is away cannot be fetched.
+    heads = " ".join(f"-e {sums(data[:9])[:32]}" for data in files.values())
+    wait = f"md5sum <$f.n | grep -q {heads} || exit; {gate.line}"
+    line = f"f={name}; {{ head -c 9; {wait}; cat; echo; }} <$f >$f.n; mv $f.n $f"
     call = f"--at-most 1 '{line}' -- {values}"
     caller.check(f"{LATER} {call}")
     gate.await_start()
     caller.check(action)
     gate.open()
     caller.check("leoronic_wait job")
-    assert gate.starts == 3 or (caller.way, name) == (Way.PLAIN, UNSENT)  # for dummies
+    assert gate.starts == 3
     assert files_in(caller.folder) == {n: sums(d + b"\n") for n, d in files.items()}
 
 
