@@ -400,7 +400,8 @@ class Deliveries:
         inside.notes[:0] = [*outside_notes(part), *placement.notes]
         if origin.succeeded and not placement.problems:
             earlier = partial_results.PartialResults(self._site.journal, beside.disks)
-            inside.notes += earlier.on_delivered(origin.key, origin.maybe_partial)
+            made = {root + p for p, e in part.entries.items() if e.kind is Kind.FILE}
+            inside.notes += earlier.on_delivered(origin.key, made, origin.maybe_partial)
         inside.problems += placement.problems
         inside.obstacle = placement.obstacle
 

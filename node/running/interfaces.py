@@ -107,6 +107,7 @@ class FinishedRun(NamedTuple):
     unrenamed: str = ""  # a path that its view has refused to rename
     may_lack_a_rename: bool = False  # because a signal has interrupted one
     was_stopped: bool = False  # It has not ended by itself.
+    has_lacked_room: bool = False  # The disk of the workspaces was full, so it is void.
     is_last: bool = True  # of its batch; its writes are still where it made them
     folder: str = ""  # otherwise: where they are in the scratch directory, if any
     # About the free bytes at its end. If it has freed that many, the disk was full.

@@ -71,6 +71,11 @@ def _count_voids(record: Record, text: str) -> int:
     return sum(each.evidence.void == text for each in record.runs.values())
 
 
+def _has_lacked_room(run: FinishedRun, collected: CollectedRun) -> bool:
+    void = collected.void
+    return run.has_lacked_room or (void is not None and void.kind is Lack.ROOM)
+
+
 class CallersDisks:
     """A run's way, with a guard on its noted disks. It fills and closes `hold`."""
 
@@ -206,9 +211,11 @@ class CallersDisks:
             away = common or (self._absence() if has_failed else None)
             away = away or self._shortage(run)
             judged.append(CollectedRun(void=self._void(run, away)) if away else each)
-            if away and not run.record.runs[run.key].is_sealed:
+            is_spoiled = bool(away) or _has_lacked_room(run, each)
+            if is_spoiled and not run.record.runs[run.key].is_sealed:
+                # The next run may be on another machine, or belong to a retry.
                 self._partial.watch()
-                self._partial.set_aside(run.record)  # It may go to another machine.
+                self._partial.set_aside(run.record)
             elif run.is_wanted and not each.void:
                 self._partial.settle(run.record.key, run.has_succeeded)
         if runs[-1].is_last:  # The user may unmount them as soon as the task has ended.

@@ -172,7 +172,7 @@ class Judge:
         else:
             files = files._replace(now_free=batch.room.now_free)
             return EndingRun(run, ended._replace(nospace=has_said or None), files)
-        files = files._replace(is_wanted=False)
+        files = files._replace(is_wanted=False, has_lacked_room=True)
         return EndingRun(run, ended._replace(void=void), files)
 
     async def _was_crowded_out(self, ending: EndingRun) -> bool:

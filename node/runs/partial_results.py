@@ -2,8 +2,8 @@
 
 A run at home writes straight to the disks outside its directory. If it is cut off, a
 line such as `cp -n` or `flac` would take the partial file for a finished one. So that
-is renamed first. It is removed once a run has succeeded and made the file again, and it
-gets its name back if the run has made none.
+is renamed first. It is removed once a run of any task has succeeded and made the file
+again, and it gets its name back if its own task's next run has made none.
 
 Only a file that was seen in that state during the run is known to be partial. The user
 may have made any other meanwhile, so that becomes a backup, which is removed only if it
@@ -22,7 +22,7 @@ import stat
 import time
 from contextlib import suppress
 from hashlib import sha256
-from typing import Iterable
+from typing import AbstractSet, Iterable
 
 from node.contents.delivery_notes import BACKED_UP, abridged
 from node.contents.disk_presence import DiskHold
@@ -34,6 +34,7 @@ from records.record import Record
 from records.targets import own_paths
 
 ENDING = ".leoronic-partial"
+UNKNOWN = "unknown"  # the version of a file that cannot be examined
 UNSEEN_S = 2  # A run may write for this long after the last look at its file.
 BLOCK_BYTES = 512  # A disk that is pulled out may leave zeros in any of these.
 
@@ -80,6 +81,13 @@ class PartialResults:
         absent = (path for path, version in note.first.items() if not version)
         return list(filter(self._hold.path_of, absent))
 
+    def _note_of(self, task: str) -> StartNote | None:
+        """The note in memory comes first, since a journal on a full disk lacks it."""
+        if task in self.notes:
+            return self.notes[task]
+        noted = self._journal.start_of(task)
+        return StartNote(*json.loads(noted)) if noted else None
+
     def _store(self, task: str) -> None:
         self._journal.note_start(task, json.dumps(self.notes[task]))
 
@@ -89,8 +97,8 @@ class PartialResults:
         if ">>" in record.command or not any(map(self._hold.path_of, own)):
             return
         now = {path: _version_at(self._held(path)) for path in own}
-        noted = self._journal.start_of(record.key)
-        note = StartNote(*json.loads(noted)) if noted else StartNote(now, {}, {})
+        noted = self._note_of(record.key)
+        note = noted or StartNote(now, {}, {})
         self.notes[record.key] = note
         if noted or len(record.runs) > 1:
             self._repeated.add(record.key)
@@ -145,15 +153,21 @@ class PartialResults:
                         kept.append(BACKED_UP.format(path=abridged(path), other=name))
         return kept
 
-    def on_delivered(self, task: str, targets: Iterable[str]) -> list[str]:
+    def on_delivered(
+        self, task: str, made: AbstractSet[str], targets: Iterable[str]
+    ) -> list[str]:
         """Conclude after another machine's success; tell of the backups that stay.
 
-        A worker that shares the disk may have set `targets` aside, with no note here.
+        `made` are the files of its result. A worker that shares the disk may have set
+        `targets` aside, with no note here.
         """
-        noted = self._journal.start_of(task)
+        noted = self._note_of(task)
         if noted:
-            self.notes[task] = StartNote(*json.loads(noted))
+            self.notes[task] = noted
         kept = self.review_backups(task)
+        for path in made:
+            if partial_path(path) not in made:  # The task may have copied both.
+                _remove_partial(self._held(path))
         self._settle_files(targets, has_succeeded=True)
         self.settle(task, has_succeeded=True)
         return kept
@@ -163,8 +177,14 @@ class PartialResults:
         note = self.notes.pop(task, None)
         if note is None:
             return
+        targets = filter(self._hold.path_of, note.first)
         if task in self._repeated:
-            self._settle_files(filter(self._hold.path_of, note.first), has_succeeded)
+            self._settle_files(targets, has_succeeded)
+        elif has_succeeded:  # It may repeat a task that has failed or was cancelled.
+            for path in targets:
+                held = self._held(path)
+                if _version_at(held) not in ("", UNKNOWN, note.first[path]):
+                    _remove_partial(held)
         self._journal.note_start(task, "")
 
     def _settle_files(self, targets: Iterable[str], has_succeeded: bool) -> None:
@@ -173,8 +193,13 @@ class PartialResults:
                 if not os.path.lexists(path):
                     os.rename(partial_path(path), path)
                 elif has_succeeded:
-                    os.unlink(partial_path(path))
-                    sync(os.path.dirname(path))
+                    _remove_partial(path)
+
+
+def _remove_partial(path: str) -> None:
+    with suppress(OSError):
+        os.unlink(partial_path(path))
+        sync(os.path.dirname(path))
 
 
 def _remove_if_contained(backup: str, path: str) -> bool:
@@ -196,7 +221,7 @@ def _version_at(path: str) -> str:
     try:
         status = status_of(path)
     except OSError:
-        return "unknown"
+        return UNKNOWN
     if status is None:
         return ""
     is_file = stat.S_ISREG(status.st_mode)

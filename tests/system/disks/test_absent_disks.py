@@ -229,19 +229,41 @@ def test_a_file_that_was_made_after_an_interruption_stays(caller, disk):
 
 
 @in_ways(Way.FULL)
-def test_a_partial_result_goes_when_another_machine_completes_its_task(caller, disk):
+@pytest.mark.parametrize(
+    "again, is_at_home",
+    [
+        ("", False),
+        ("leoronic_retry job", True),
+        ("leoronic_retry job", False),
+        extra("{line}", True),
+        extra("{line}", False),
+    ],
+)
+def test_a_partial_result_goes_whichever_run_makes_it_again(
+    caller, disk, again, is_at_home
+):
     gate, worker = Gate(caller), caller.worker.address
     (caller.folder / "s.sh").write_text(f"echo $$; {gate.line}; head -c 1M /dev/zero")
-    caller.check(f"leoronic_undrain; leoronic_drain {worker}")
-    caller.check(f"{LATER} 'bash s.sh >../usb/{{}}' -- a")
+    line = f"{LATER} --resume 'bash s.sh >../usb/{{}}' -- a"
+    caller.check(f"leoronic_undrain; leoronic_drain {worker}; {line}")
     gate.await_start()
     with filled(disk.point):
         gate.open()
         until("it is set aside", (disk.point / "a.leoronic-partial").exists)
         caller.check("leoronic_drain")
-    caller.check(f"leoronic_undrain {worker}; {WAIT}")
+    if again:
+        caller.check(f"leoronic_cancel job; {again.format(line=line)}")
+    caller.check(f"leoronic_undrain {'' if is_at_home else worker}; {WAIT}")
     assert list(files_in(disk.point)) == ["a"]
     assert (disk.point / "a").read_bytes().endswith(bytes(1 << 20))
+    caller.expect_ways(Way.LOCAL if is_at_home else Way.FULL)
+
+
+@in_ways(Way.LOCAL, Way.FULL)
+def test_a_folder_that_has_a_partial_result_is_copied_whole(caller, disk):
+    files = library(caller.folder / "d", ["a", "a.leoronic-partial"], 10)
+    caller.check("leoronic_map 'cp -r {} ../usb/{}' -- d")
+    assert files_in(disk.point / "d") == files
 
 
 @in_ways(Way.LOCAL)
