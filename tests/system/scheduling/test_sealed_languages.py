@@ -11,6 +11,7 @@ import pytest
 from records.ways import Way
 from tests.support import requires
 from tests.support.clusters.every_way import in_ways
+from tests.support.clusters.large_data import library
 from tests.system.scheduling.test_sealed_runs import (
     SETTINGS_OF_NODES,  # noqa: F401
     add_all,
@@ -104,9 +105,12 @@ def test_their_newest_versions_and_rclone_do_too(caller):
     programs = caller.home / "programs"
     create = "micromamba create -qy -c conda-forge -p".split()
     subprocess.run([*create, str(programs), *NEWEST], check=True)
-    copy = "rclone --config= copy /usr/share/doc/ -L docs -q; ls -R docs | cksum"
+    library(caller.top / "docs", [f"{n % 30}/{n}" for n in range(900)], 4000)
+    copy = "rclone --config= copy ../docs docs -q; cksum docs/*/* | cksum"
     lines = {**LINES, "rclone": f"({copy}; rm -r docs) >OUT"}
     check_copies(caller, lines, programs)
+    whole = caller.check("cksum docs/*/* | cksum", caller.top)
+    assert (caller.folder / "rclone.out").read_text() == whole
 
 
 @pytest.mark.parametrize("script", [TIMER, CHILDREN], ids=["timer", "children"])
