@@ -37,4 +37,5 @@ def test_a_node_survives_a_kill_before_each_call_of_its_update(new, call):
 def test_a_node_survives_its_update_with_any_amount_of_free_space(new, names, unit):
     *failures, last = update_with_little_room(*new, names, range(0, 80 * unit, unit))
     assert last == "" and failures
-    assert all("No space left" in text or "full" in text for text in failures), failures
+    unclear = [t for t in failures if "No space left" not in t and "full" not in t]
+    assert not unclear, "\n".join(unclear)
