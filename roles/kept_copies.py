@@ -19,16 +19,18 @@ from net import Fields
 from node.futures import spawn
 from node.links.services import Service
 from node.links.streams import Stream, Streams
-from node.loop import Loop
+from node.loop import Loop, clock
 from node.state.state_directory import FORMAT_NAME
 from node.store import Store
 from records.digests import is_in_place
+from records.ended import Ended
 
 REST_S, REST_FACTOR = 0.3, 20  # between looks, which may take a twentieth of the time
 BUSY_S, BUSY_FACTOR = 3.0, 200  # the same while tasks wait (D24)
 BUSY_S_MAX = 20.0
 AGAIN_S_MAX = 300.0  # The pause before a look without any news doubles up to this.
 ADDING_S = 600.0  # after storing its inputs, an add has made its records by then
+RECORDED_S = 1.0  # a run's end is usually on the disk by then, without another write
 ANSWER_S = 20.0
 ASKED_MAX = 5000  # digests in one request, which must fit a frame
 
@@ -64,6 +66,27 @@ class KeptCopies:
                 )
             else:
                 self._look_in(REST_S + REST_FACTOR * self._look_s)
+
+    def on_run_ended(self, ended: Ended) -> None:
+        """Count a run's contents as copies, if no stored record comes to name them.
+
+        Its task may be requeued, or be cleaned before the end has been written.
+        """
+        made = filter(None, (ended.out, ended.err, ended.left, *(ended.large or ())))
+        stored = [each.digest for each in made if each.digest in self._contents.held]
+        if stored:
+            spawn(self._release_unrecorded(stored, clock()))
+
+    async def _release_unrecorded(self, digests: list[str], ended_at: float) -> None:
+        use = self._contents.use
+
+        def release(error: str) -> None:
+            if not error:  # Otherwise a record may still be on its way to the disk.
+                use.release(use.fresh_from_before(digests, ended_at))
+
+        await self._loop.sleep(RECORDED_S)
+        if use.fresh_from_before(digests, ended_at):
+            self._core.disk.sync(release)
 
     def _look_in(self, seconds: float) -> None:
         timers = self._loop.timers

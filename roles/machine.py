@@ -294,6 +294,7 @@ class Machine(Generic[CoreT]):
         self.store.printed.update(small)
         self.keep_unsent(small)
         self.core.executor.on_ended(ended)
+        self._kept_copies.on_run_ended(ended)
 
     # --- other nodes ------------------------------------------------------------------
 

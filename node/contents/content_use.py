@@ -14,6 +14,7 @@ from typing import Callable, Collection, Iterable, Mapping
 
 from node.contents.originals import Originals
 from node.contents.partial_content import PartialContent
+from node.futures import NEVER
 from node.loop import clock
 
 FRESH_IDLE_S = 60.0  # with nothing stored for so long, no add is still in progress
@@ -109,6 +110,10 @@ class ContentUse:
         if stored_at is None or now > stored_at + FRESH_S_MAX:
             return False
         return bool(self.parts) or now < self._stored_at + idle_s
+
+    def fresh_from_before(self, digests: Iterable[str], at: float) -> list[str]:
+        """Return those of some contents that are fresh, and not stored again since."""
+        return [digest for digest in digests if self._fresh.get(digest, NEVER) <= at]
 
     def is_idle(self, digest: str, since: float) -> bool:
         """Return whether a content is not fresh, and was not used since that time."""
