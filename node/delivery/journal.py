@@ -42,6 +42,8 @@ SETUP = """
         number INTEGER PRIMARY KEY, path BLOB UNIQUE,
         size, modified_ns, changed_ns, inode);
     CREATE TABLE IF NOT EXISTS starts (number INTEGER PRIMARY KEY, task UNIQUE, text);
+    CREATE TABLE IF NOT EXISTS partials (
+        number INTEGER PRIMARY KEY, path BLOB UNIQUE, version);
     CREATE TABLE IF NOT EXISTS withheld (root BLOB, task, UNIQUE (root, task));
     CREATE TABLE IF NOT EXISTS staging (
         directory BLOB, prefix, folder BLOB, process,
@@ -90,6 +92,7 @@ class Journal:
         self._added = 0
         self._process = os.urandom(8)
         self._abandonments = 0
+        self._partials: dict[str, str] = {}  # A full disk is often why they are noted.
         self._tidy = "", 0  # a directory without abandoned rows, and that count then
 
     def at(self, path: str) -> Delivered | None:
@@ -116,7 +119,7 @@ class Journal:
 
     def _prune(self) -> None:
         if self._added % PRUNE_EVERY == 0:
-            for table in "delivered", "outside", "starts":
+            for table in "delivered", "outside", "starts", "partials":
                 self._query(PRUNE.format(table), [ROWS_MAX], tuple)
         self._added += 1
 
@@ -163,6 +166,20 @@ class Journal:
             self._query("REPLACE INTO starts VALUES (NULL, ?, ?)", [task, text], tuple)
         else:
             self._query("DELETE FROM starts WHERE task = ?", [task], tuple)
+
+    def note_partial(self, path: str, version: str) -> None:
+        """Record that a partial result has been set aside under this path."""
+        self._partials[path] = version
+        values = [os.fsencode(path), version]
+        self._query("REPLACE INTO partials VALUES (NULL, ?, ?)", values, tuple)
+
+    def take_partial(self, path: str) -> str:
+        """Return the version that `note_partial` has recorded, or '', and forget it."""
+        name = [os.fsencode(path)]
+        query = "SELECT version FROM partials WHERE path = ?"
+        stored = self._query(query, name, lambda row: str(row[0]))
+        self._query("DELETE FROM partials WHERE path = ?", name, tuple)
+        return self._partials.pop(path, "".join(stored))
 
     def withheld_from(self, root: str) -> set[str]:
         """Return the tasks whose changes to a repository have not arrived."""

@@ -2,8 +2,9 @@
 
 A run at home writes straight to the disks outside its directory. If it is cut off, a
 line such as `cp -n` or `flac` would take the partial file for a finished one. So that
-is renamed first. It is removed once a run of any task has succeeded and made the file
-again, and it gets its name back if its own task's next run has made none.
+is renamed first. It is removed once its task has succeeded and made the file again, and
+it gets its name back if the next run has made none. A run of another task, such as a
+retry, removes it only if it is still as this node has set it aside.
 
 Only a file that was seen in that state during the run is known to be partial. The user
 may have made any other meanwhile, so that becomes a backup, which is removed only if it
@@ -48,10 +49,12 @@ def partial_path(path: str) -> str:
 
 
 class StartJournal(Protocol):
-    """Remembers a text for each task that has started; see node/delivery/journal.py."""
+    """Remembers starts of tasks and partial files; see node/delivery/journal.py."""
 
     def start_of(self, task: str) -> str: ...
     def note_start(self, task: str, text: str) -> None: ...
+    def note_partial(self, path: str, version: str) -> None: ...
+    def take_partial(self, path: str) -> str: ...
 
 
 class StartNote(NamedTuple):
@@ -120,7 +123,9 @@ class PartialResults:
         first, last = note.written.get(path, (0, 0))
         is_seen = first - UNSEEN_S <= int(status.st_mtime) <= last + UNSEEN_S
         if is_seen or not status.st_size:
-            os.rename(held, partial_path(held))
+            partial = partial_path(held)
+            os.rename(held, partial)
+            self._journal.note_partial(os.path.realpath(partial), _version_at(partial))
         else:
             backup = next(free_names(held, BACKUP))
             os.rename(held, backup)
@@ -167,7 +172,7 @@ class PartialResults:
         kept = self.review_backups(task)
         for path in made:
             if partial_path(path) not in made:  # The task may have copied both.
-                _remove_partial(self._held(path))
+                self._remove_noted_partial(self._held(path))
         self._settle_files(targets, has_succeeded=True)
         self.settle(task, has_succeeded=True)
         return kept
@@ -184,8 +189,15 @@ class PartialResults:
             for path in targets:
                 held = self._held(path)
                 if _version_at(held) not in ("", UNKNOWN, note.first[path]):
-                    _remove_partial(held)
+                    self._remove_noted_partial(held)
         self._journal.note_start(task, "")
+
+    def _remove_noted_partial(self, path: str) -> None:
+        """The name alone proves nothing: the user may have copied such a file there."""
+        partial = partial_path(path)
+        version = _version_at(partial)
+        if version and version == self._journal.take_partial(os.path.realpath(partial)):
+            _remove_partial(path)
 
     def _settle_files(self, targets: Iterable[str], has_succeeded: bool) -> None:
         for path in map(self._held, targets):

@@ -266,6 +266,16 @@ def test_a_folder_that_has_a_partial_result_is_copied_whole(caller, disk):
     assert files_in(disk.point / "d") == files
 
 
+@in_ways(Way.LOCAL, Way.FULL)
+def test_a_partial_result_that_the_user_has_put_there_stays(caller, disk):
+    caller.check(
+        """echo saved >../usb/a.leoronic-partial
+        leoronic_map 'cat ../usb/{}.leoronic-partial >../usb/{}' -- a"""
+    )
+    expected = dict.fromkeys(["a", "a.leoronic-partial"], b"saved\n")
+    assert files_in(disk.point) == expected
+
+
 @in_ways(Way.LOCAL)
 def test_resuming_waits_only_for_a_disk_that_the_line_still_leads_to(caller, disk):
     library(disk.point / "in", "a", 10)
