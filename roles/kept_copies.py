@@ -72,8 +72,9 @@ class KeptCopies:
 
         Its task may be requeued, or be cleaned before the end has been written.
         """
-        made = filter(None, (ended.out, ended.err, ended.left, *(ended.large or ())))
-        stored = [each.digest for each in made if each.digest in self._contents.held]
+        made = [each.digest for each in (ended.out, ended.err, ended.left) if each]
+        made += [file.digest for file in ended.large or ()]
+        stored = [digest for digest in made if digest in self._contents.held]
         if stored:
             spawn(self._release_unrecorded(stored, clock()))
 
