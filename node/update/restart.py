@@ -20,7 +20,7 @@ from typing import NoReturn, Sequence
 from node import program
 from node.config.cookie import cookie_places
 from node.config.node_settings import read_settings
-from node.disk import discard, write_atomically
+from node.disk import discard, free_bytes, write_atomically
 from node.errors import Quit, words
 from node.state import state_directory
 from node.terminal import say
@@ -38,6 +38,7 @@ from node.update import (
 from node.update.replacing import replace
 
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+NEARLY_FULL_BYTES = 8 << 20  # A trial node frees a few megabytes when it ends.
 INTERRUPTED = "it was stopped meanwhile. For its version, see: leoronic nodes --json"
 
 
@@ -86,7 +87,7 @@ def _update(home: str, ticket: str, role: list[str]) -> None:
         paths = trial.unpack(program.read(archive), staged)
         trial.copy_state(home, copy)
         apart = trial.isolation(copy, settings.address)
-        trial.try_with(staged, in_foreground, {**apart, "LEORONIC_COOKIE_FILE": cookie})
+        _try(home, staged, in_foreground, {**apart, "LEORONIC_COOKIE_FILE": cookie})
         _remove(copy)
         signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
         replace(staged, program.FOLDER, previous, paths)
@@ -95,6 +96,16 @@ def _update(home: str, ticket: str, role: list[str]) -> None:
         with contextlib.suppress(OSError):
             discard(archive)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
+
+
+def _try(home: str, staged: str, role: list[str], settings: dict[str, str]) -> None:
+    """A start that lacks room may end with any message, so look at the disk too."""
+    try:
+        trial.try_with(staged, role, settings)
+    except UpdateError as error:
+        if free_bytes(home) < NEARLY_FULL_BYTES:
+            raise UpdateError(f"{error} (its disk is nearly full)") from error
+        raise
 
 
 def _remove(*folders: str) -> None:

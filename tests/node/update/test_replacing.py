@@ -13,6 +13,7 @@ from node.update.replacing import replace
 from tests.support.helpers import CHECKOUT
 from tests.support.versions.updates import (
     KILLER,
+    append,
     archive_of,
     files_of,
     kill_an_update,
@@ -127,3 +128,13 @@ def test_a_full_disk_leaves_a_node_running_as_it_was(new):
     refusal, failure = update_with_little_room(*new, ["home", "program"], sizes)
     assert refusal == "it cannot store the new version: No space left on device"
     assert failure == "it cannot write the new version: No space left on device"
+
+
+@pytest.mark.slow
+def test_a_failed_trial_names_the_disk_only_if_that_is_nearly_full(tmp_path):
+    folder = newer_version(tmp_path / "new")
+    append(folder / "cluster/owner.py", "raise SystemExit('disk I/O error')\n")
+    archive, sizes = archive_of(folder, tmp_path / "archive"), [10 << 20, 40 << 20]
+    tight, roomy = update_with_little_room(folder, archive, ["home"], sizes)
+    assert roomy == "the new version does not start: disk I/O error"
+    assert tight == roomy + " (its disk is nearly full)"
