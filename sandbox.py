@@ -483,6 +483,7 @@ class Sandbox:
         needs = batch.run.record.needs
         inputs = needs.disk - needs.storage  # The inspection may have preceded them.
         batch.room.bytes.most = max(latest.free_disk - latest.reclaimable - inputs, 0)
+        batch.room.removed_before = self._store.eviction.removed_bytes
         self._storage_guard.begin(batch.room)
 
     def _set_memory_rules(self, execution: Execution, record: Record) -> None:

@@ -328,7 +328,7 @@ class ContentStore:
     def unlink(self, digest: str) -> None:
         """Remove the stored file of a content, even if it is in use."""
         with self._lock:
-            self.held.pop(digest, None)
+            size = self.held.pop(digest, 0)
             self.use.forget(digest)
             if not self.originals.has(digest):
                 self.on_dropped(digest)
@@ -336,6 +336,7 @@ class ContentStore:
             if os.path.islink(path):  # a result that did not fit this disk
                 discard(os.path.realpath(path))
             discard(path)
+            self.eviction.removed_bytes += size
 
     def last_use(self, digest: str) -> float:
         """Return when a content was last stored or used, by the wall clock."""

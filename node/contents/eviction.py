@@ -47,6 +47,7 @@ class Eviction:
         self._store = store
         self._use = use
         self.lost_outputs = 0  # how many were evicted, for the doctor
+        self.removed_bytes = 0  # of all contents that have left the store, in any way
         # Set by the owners of the caches, and called in threads.
         self.make_more_room: Callable[[int, float], None] = lambda size, age_s: None
         self.shed_cache: Callable[[int], None] = lambda size: None  # that of views

@@ -46,6 +46,8 @@ class Inspection(NamedTuple):
 class Evictor(Protocol):
     """Frees the room of finished tasks' files when it is needed; see eviction.py."""
 
+    removed_bytes: int
+
     def make_room(self, size: int, age_s: float) -> object: ...
     def reclaimable_bytes(self, directory: str) -> int: ...
     def shares_disk_with(self, directory: str) -> bool: ...
@@ -111,15 +113,17 @@ class DiskWatch:
             await self._thread.submit(self._store.make_room, wanted, 0.0)
             self._inspected_at = self._counted_at = -NEVER
 
-    async def yield_room(self, own_bytes: int) -> bool:
+    async def yield_room(self, own_bytes: int, removed_before: int) -> bool:
         """After a task ran out of room: evict, and return if the store is to blame.
 
-        `own_bytes` of the store are that task's inputs.
+        `own_bytes` of the store are that task's inputs. What has left the store since
+        the task began counts too: its `removed_bytes` were `removed_before` then.
         """
 
         def evict() -> bool:
             store = self._store
-            is_large = store.stored_bytes() >= own_bytes + CROWDING_BYTES
+            size = store.stored_bytes() + store.removed_bytes - removed_before
+            is_large = size >= own_bytes + CROWDING_BYTES
             if not (is_large and store.shares_disk_with(self._work)):
                 return False
             store.make_room(free_bytes(self._work) + store.stored_bytes(), FETCHED_S)

@@ -63,6 +63,7 @@ class RoomLog:
         self.inodes = Extremes(FULL_INODES)
         self.refusal = 0  # the error number with which a trial write has failed
         self.is_shared = False  # Other runs have had files on the disk meanwhile.
+        self.removed_before = 0  # The store had removed so many bytes at the start.
 
     def was_full(self, has_said: bool) -> bool:
         """Return whether the disk has been full. `has_said`: a run has printed that."""

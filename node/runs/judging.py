@@ -16,7 +16,7 @@ from node.running.disks import FRESH_S, FULL, NO_SPACE, DiskWatch, describe
 from node.running.execution import Execution
 from node.running.interfaces import UNMOUNTED, CollectedRun, FinishedRun
 from node.running.slots import QuickEnd
-from node.running.storage_guard import StorageGuard
+from node.running.storage_guard import RoomLog, StorageGuard
 from node.runs.local_runs import LocalRun, RunBatch
 from node.software.missing_programs import MissingProgramDetector
 from node.software.old_processor import refusal_in
@@ -167,7 +167,7 @@ class Judge:
         has_said = _says_full(ending)
         if batch.room.was_full(has_said) or (has_said and self._has_little_storage):
             void = Void(Lack.ROOM, OUT_OF_ROOM)
-        elif await self._was_crowded_out(ending):
+        elif await self._was_crowded_out(ending, batch.room):
             void = Void(Lack.ROOM, OUT_OF_ROOM, is_crowded=True)
         else:
             files = files._replace(now_free=batch.room.now_free)
@@ -175,22 +175,24 @@ class Judge:
         files = files._replace(is_wanted=False, has_lacked_room=True)
         return EndingRun(run, ended._replace(void=void), files)
 
-    async def _was_crowded_out(self, ending: EndingRun) -> bool:
+    async def _was_crowded_out(self, ending: EndingRun, room: RoomLog) -> bool:
         """Return whether a failure deserves one more run, as the store may be why."""
         record = ending.run.record
         if not _has_run_out_of_space(ending) or record.shortages():
             return False
-        return await self._evict_for(record)
+        return await self._evict_for(record, room)
 
-    async def _evict_for(self, record: Record) -> bool:
-        return await self._disks.yield_room(sum(f.size for f in record.needs.files))
+    async def _evict_for(self, record: Record, room: RoomLog) -> bool:
+        own_bytes = sum(file.size for file in record.needs.files)
+        return await self._disks.yield_room(own_bytes, room.removed_before)
 
     async def _void_for_room(self, batch: RunBatch, ending: EndingRun) -> Void:
         """Say how much room was too little, and whether this node can offer more."""
         record = ending.run.record
         room = batch.room
         known = ending.ended.void
-        has_evicted = (known and known.is_crowded) or await self._evict_for(record)
+        is_crowded = known is not None and known.is_crowded
+        has_evicted = is_crowded or await self._evict_for(record, room)
         return Void(
             Lack.ROOM,
             f"{OUT_OF_ROOM} ({os.strerror(room.refusal or errno.ENOSPC)})",

@@ -4,6 +4,7 @@ import json
 import os
 import random
 import shlex
+import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -158,3 +159,25 @@ def test_a_task_that_lacked_disk_space_because_of_the_store_is_retried(lab):
         node.call("leoronic_run", "wc -c 0.in", cwd=home)
         code, _, err = node.ask("run", hungry % 400, cwd=home)
         assert code == 1 and b"No space left" in err
+
+
+def test_a_task_is_retried_if_the_store_has_shrunk_since_it_lacked_space(lab):
+    lan = lab(1, is_up=False)
+    (node,) = lan.nodes
+    home = node.directory
+    make_inputs(node, 1, 100)
+    failed, gate = (shlex.quote(str(node.top / name)) for name in ("failed", "gate"))
+    wait = f"touch {failed}; until test -e {gate}; do sleep 0.1; done; false"
+    hungry = f"head -c 250M /dev/zero >scratch && rm scratch || {{ {wait}; }}"
+    with small_disk(node, "300m") as disk:
+        node.directory = disk / "work"
+        node.directory.mkdir()
+        lan.start()
+        holder = node.add("true", "worker:tag never", "0.in", cwd=home)
+        node.call("leoronic_add", "--name", "hungry", hungry, cwd=home)
+        until("the disk has been full", (node.top / "failed").exists)
+        node.call("leoronic_del_task", holder)
+        node.call("leoronic_clean", holder)
+        until("the input is gone", lambda: shutil.disk_usage(disk).free > 50 * MB)
+        (node.top / "gate").touch()
+        node.call("leoronic_wait", "hungry")

@@ -54,7 +54,9 @@ class Box(Told):
         files.opened = lambda digest: open(files.path(digest), "rb", 0)
         files.pieces = lambda digest: pieces_of(files.path(digest))
         files.eviction = SimpleNamespace(
-            make_room=lambda size, age_s: None, reclaimable_bytes=lambda directory: 0
+            removed_bytes=0,
+            make_room=lambda size, age_s: None,
+            reclaimable_bytes=lambda directory: 0,
         )
         runs = facts.home + "/runs"
 
