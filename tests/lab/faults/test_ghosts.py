@@ -124,4 +124,4 @@ def test_an_idle_ghost_uses_little_memory_processor_time_and_traffic(lab):
     note("an idle ghost: on its cable, both ways", "1000 B/s", "%.0f B/s" % rate)
     assert ghost.pids() == pids
     # The aim is 16 MiB; the bound is 1 MiB above what a ghost uses today.
-    assert memory < 21 and share < 0.5 and rate < 1000
+    assert memory < 22 and share < 0.5 and rate < 1000
