@@ -106,6 +106,7 @@ class Lack(Enum):
     CALLERS_FILE = auto()
     CALLERS_PROGRAM = auto()  # an answer from that machine about a part of a program
     HOME = auto()  # something that only a run on the caller's machine can have
+    DIRECT = auto()  # something that only a run in the real directory there can have
     NO_VIEW = auto()  # something that cannot be done in a view
     SERVER = auto()  # the view's server, which has ended
     VERSION = auto()  # a file as it was at the add; no further run could have it

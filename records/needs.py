@@ -356,7 +356,10 @@ def _link(value: object) -> tuple[str, str]:
 @lru_cache(maxsize=NEEDS_CACHED)
 def _decode_submitter(text: object) -> Submitter:
     values: dict[str, object] = dict(zip(SUBMITTER, Submitter()))
-    for name, each in mapping(json.loads(string(text))).items():
+    fields = dict(mapping(json.loads(string(text))))
+    if "server" in fields:  # Formats up to 7 have only the name of what ties a task.
+        fields["only"] = "it uses " + string(fields.pop("server"))
+    for name, each in fields.items():
         values[name] = SUBMITTER[name](each)
     return Submitter._make(values.values())
 
@@ -514,7 +517,7 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "tools": flag,
     "sudo": flag,
     "cpu": parse_features,
-    "server": text_to(64),
+    "only": parse_path,
     "lean": flag,
     "unkept": flag,
 }

@@ -95,9 +95,9 @@ class Submitter(NamedTuple):
     is_tools_only: bool = False  # The task calls only well-known tools, and no code.
     calls_set_id: bool = False  # The task calls a set-id program, such as sudo.
     features: str = ""  # the instruction sets of the submitter; see features.py
-    # A server that the task uses, such as localhost:8000, or whatever else ties the
-    # task to the submitter's machine.
-    server: str = ""
+    # Why only the submitter's machine may run the task, as a clause that begins with
+    # "it". A sentence with the option that would lift this may follow.
+    home_only: str = ""
     # Only the files that the command names were sent, so a view has to supply all
     # others.
     lacks_neighbours: bool = False

@@ -111,7 +111,11 @@ def _with_local_ties(
         command.replace("{}", " ".join(row)) + " " + " ".join(row) for row in rows
     ]
     texts = code.texts.values()
-    submitter = survey.submitter._replace(server=local_ties.server_used(lines, texts))
+    server = local_ties.server_used(lines, texts)
+    remedy = "To use others, write this machine's address, or add: --programs node"
+    submitter = survey.submitter._replace(
+        home_only=server and f"it uses {server}. {remedy}"
+    )
     locked = local_ties.lock_held([*lines, *texts], tree.top, environ.get("HOME", ""))
     unkept = unkept_status.first_use([*lines, *texts])
     return survey._replace(submitter=submitter, locked=locked, unkept_status=unkept)

@@ -14,7 +14,10 @@ from typing import Iterable, Iterator, Mapping
 
 from commands.bash import known_programs, syntax
 
-PROCESSOR = "the processor"  # what then ties its tasks to the caller's machine
+PROCESSOR = (  # see Submitter.home_only
+    "it builds for this processor. To use others, name one in place of native, or "
+    "add: --programs node"
+)
 TEXTS_MAX = 200  # Files of options may name each other.
 FOLDERS_MAX = 16  # in which a relative name is looked for
 FILE_BYTES_MAX = 1 << 20

@@ -365,14 +365,14 @@ def with_ties_of_build(
 ) -> Submitter:
     """Keep a build on the caller's machine if it uses a part that no view shows."""
     only_compiles = submitter.lacks_neighbours
-    tie = "" if only_compiles else submitter.server
+    tie = "" if only_compiles else submitter.home_only
     if not tie and machine_check.can_take(machine_check.own_worker(call), needs):
         is_placed = needs.worker_conditions or asks_for_nodes_programs(needs, submitter)
         if only_compiles and compilers.writes_temporary_files(command, call.cwd):
-            tie = "the temporary files"
+            tie = "it writes temporary files"
         elif survey.is_for_processor and not is_placed:
             tie = PROCESSOR
-    return submitter._replace(server=tie)
+    return submitter._replace(home_only=tie)
 
 
 def with_profile(needs: Needs, submitter: Submitter, survey: Survey) -> Needs:

@@ -201,12 +201,6 @@ async def settle(
         required = (t for t in submitter.required if not t.startswith(COMPILER))
         submitter = submitter._replace(required=tuple(required))
     _report(call, needs, submitter, workers, answers)
-    if (
-        submitter.server
-        and not submitter.programs
-        and asks_for_nodes_programs(needs, submitter)
-    ):
-        call.err(f"on other machines, {submitter.server} is not your server")
     if needs.start is not None:
         await _advise_on_waiting(call, submitter, workers)
     return _with_needs_of_view(needs, submitter, workers)
@@ -233,7 +227,7 @@ def _with_needs_of_view(
     is allowed only if no machine can give them a view.
     """
     if asks_for_nodes_programs(needs, submitter):
-        return submitter._replace(home="", paths=(), needs_view=False, server="")
+        return submitter._replace(home="", paths=(), needs_view=False, home_only="")
     if submitter.above or submitter.is_unlisted or submitter.lacks_neighbours:
         needs = needs._replace(submitter=submitter)
         if any(choose_way(each, needs).way.has_callers_programs for each in workers):

@@ -13,7 +13,6 @@ from commands.inputs.input_request import InputPart
 from commands.inputs.recipe import input_names
 from commands.port.call import Call
 from commands.port.wording import listed
-from commands.software.native_flags import PROCESSOR
 from commands.submit import building, machine_check, values
 from commands.submit.building import BuiltTasks
 from node.remembered import Remembered
@@ -72,15 +71,9 @@ async def announce(call: Call, built: BuiltTasks) -> None:
     ways = {}
     if submitter.is_unlisted or submitter.above or built.reply.outside:
         ways = await machine_check.able_ways(call, needs)
-    uses_server = bool(submitter.server) and not submitter.lacks_neighbours
-    if uses_server and machine_check.home_unless_alone(call.core, needs):
-        use, remedy = f"uses {submitter.server}", "write this machine's address"
-        if submitter.server == PROCESSOR:
-            use, remedy = "builds for this processor", "name one in place of native"
-        call.err(
-            f"only this machine runs the job, since it {use}. To use others, {remedy}, "
-            "or add: --programs node"
-        )
+    is_tied = bool(submitter.home_only) and not submitter.lacks_neighbours
+    if is_tied and machine_check.home_unless_alone(call.core, needs):
+        call.err(f"only this machine runs the job, since {submitter.home_only}")
     plain = sorted(name for name in ways if ways[name] is Way.PLAIN)
     others = sorted(name for name in ways if not ways[name].has_callers_programs)
     if plain and submitter.is_unlisted:

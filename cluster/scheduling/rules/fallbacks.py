@@ -43,10 +43,10 @@ def unseen_files(pairing: Pairing) -> str:
     worker = pairing.worker
     if (
         remote_submitter
-        and remote_submitter.server
+        and remote_submitter.home_only
         and not (worker.site and worker.site == remote_submitter.site)
     ):
-        return f"it uses {remote_submitter.server} of {pairing.record.adder}"
+        return f"only {pairing.record.adder} may run it: {remote_submitter.home_only}"
     submitter = _submitter_at_risk(pairing)
     unseen = _unseen(pairing, submitter) if submitter else ""
     if not unseen:

@@ -124,9 +124,12 @@ def test_a_suitable_machine_is_explained_too(cluster, count, fetched, idle_reaso
 
 def test_only_an_option_rules_a_machine_out(cluster):
     own = cluster.worker("old1").lasting_id
-    cluster.add_job(1, submitter=Submitter(own, server="port 80"))
+    cluster.add_job(1, submitter=Submitter(own, home_only="it uses port 80"))
     (idle_reason,) = idleness.idle_reasons_now(cluster.core).values()
-    assert idle_reason.in_present == "idle: it cannot run it (it uses port 80 of old1)"
+    assert (
+        idle_reason.in_present
+        == "idle: it cannot run it (only old1 may run it: it uses port 80)"
+    )
     assert "old2 could not run it" in finish(cluster, start(cluster), "old1")
 
 

@@ -169,7 +169,7 @@ def test_only_the_callers_machine_can_use_its_server(caller):
         server.listen()
         _, task, err = caller.sh(f"leoronic_add echo http://{address}/a")
     assert f"only this machine runs the job, since it uses {address}" in err
-    assert f"it uses {address} of" in caller.check(f"leoronic_why {task}")
+    assert f"may run it: it uses {address}" in caller.check(f"leoronic_why {task}")
     caller.check(f"leoronic_undrain; leoronic_wait {task}")
 
 
