@@ -17,8 +17,7 @@ files. They use the parts in node/running/:
 The runs of a range are granted together and run one after the other. A batch is as many
 of them as a slot gets in one request. A single run is a range and a batch of one.
 
-node/software/missing_programs.py adds the submitter's variables, and notices missing
-programs.
+node/software/equipping.py adds the submitter's variables.
 """
 
 from __future__ import annotations
@@ -45,15 +44,16 @@ from node.running.storage_guard import StorageGuard
 from node.running.supervisor import Supervisor
 from node.runs.judging import PARENT_LOST, Judge, lost_output
 from node.runs.local_runs import LocalRange, LocalRun, RunBatch
-from node.software import system
-from node.software.missing_programs import MissingProgramDetector
+from node.software import old_processor, system
+from node.software.equipping import Equipment, has_older_processor
 from records.compat import Protocol
-from records.ended import Ended
+from records.ended import Ended, Lack
 from records.features import level_of
 from records.keys import run_order
+from records.needs import Needs
 from records.node_properties import has_little_storage
 from records.record import Record
-from records.ways import disk_of_run
+from records.ways import Way, disk_of_run
 
 CLOSE_S = 1.0  # to kill everything and clean up when the node stops
 GATHER_S = 0.02  # a start waits this long to be reported together with its end
@@ -129,9 +129,7 @@ class Sandbox:
         ionice = which("ionice", environ)
         inherited = InheritedState(environ, bash, ionice, config.nice, owner.user_umask)
         self.supervisor = Supervisor(loop, inherited)
-        self.program_detector = MissingProgramDetector(
-            loop, environ, executor.offer, store.path, bash
-        )
+        self.equipment = Equipment(loop, environ, executor.offer, store.path)
         self.disks = DiskWatch(
             loop,
             config.directory,
@@ -144,7 +142,6 @@ class Sandbox:
         self._judge = Judge(
             loop,
             executor.killed,
-            self.program_detector,
             self.disks,
             self._storage_guard,
             has_little_storage(executor.offer),
@@ -170,7 +167,6 @@ class Sandbox:
         self.disks.close(max(until - clock(), GATHER_S))
         self._writer.do(lambda: self._remove_outputs(os.listdir(self._folder)))
         self._workspaces.close(max(until - clock(), GATHER_S))
-        self.program_detector.close(max(until - clock(), GATHER_S))
         self._writer.close(max(until - clock(), GATHER_S))
 
     # --- conditions and room ----------------------------------------------------------
@@ -292,7 +288,6 @@ class Sandbox:
     def is_void(self, run_key: str) -> bool:
         """Return whether a run has lacked anything so far. KeyError: it has ended."""
         batch = self.runs[run_key]
-        self.program_detector.drain(batch.watch)
         if batch.execution is not None:
             batch.way.drain()
         return batch.watch.void is not None
@@ -377,7 +372,6 @@ class Sandbox:
             del self.runs[batch.run.key]
             self._storage_guard.end(batch.room)
             batch.run.capture.close()
-            self.program_detector.release(batch.watch)
             if batch.execution is not None:
                 batch.way.drain()
             batch.watch.parent_pid = None  # Another batch may get the slot.
@@ -401,21 +395,17 @@ class Sandbox:
             await self.disks.make_room(disk_of_run(record, batch.run.key, node))
         task = await batch.way.prepare()
         binding = task.view.binding if task.view else UNBOUND
-        is_traced = await self.program_detector.needs_sigill_detector(
-            batch.watch, record.needs, task
-        )
+        is_traced = _needs_sigill_detector(record.needs, task)
         if not slots[0].suits(binding, is_traced):
             slots.append(self.supervisor.reserve(binding, is_traced))
             self.supervisor.release(slots.pop(0))
         batch.watch.parent_pid = slots[0].pid
-        task = await self.program_detector.equip(batch.watch, record.needs, task)
+        task = await self.equipment.equip(batch.watch, record.needs, task)
         await slots[0].ready
         if is_traced:
             level = level_of(system.processor_features())
             if not await self.supervisor.watch(slots[0], level, batch.watch):
-                await self.program_detector.do_without_sigill_detector(
-                    batch.watch, task
-                )
+                batch.watch.note(old_processor.UNWATCHED, Lack.PROCESSOR)
         await self._check_room(record)
         return task
 
@@ -453,8 +443,7 @@ class Sandbox:
         }
         if batch.watch.void:  # The run is void already, so its command is skipped.
             task = PreparedRun("/", "false")
-        # With other programs than its caller's, each run is examined by the detector.
-        count = 0 if batch.watch.setting.catalog else len(task.followers)
+        count = len(task.followers)
         followers = waiting[:count]  # none, if the range has been closed meanwhile
         task = task._replace(
             variables=variables, followers=task.followers[: len(followers)]
@@ -469,6 +458,7 @@ class Sandbox:
         else:
             run.capture.connect(partial(slot.launch, task, own))
         batch.shares_mounts = task.shares_mounts
+        run.capture.out.sought = os.fsencode(task.stray_path)
         batch.execution = self.supervisor.execute(slot, batch.changed.set)
         fetched_s = batch.way.fetching_s()
         batch.execution.fetching_s = lambda: batch.way.fetching_s() - fetched_s
@@ -519,12 +509,12 @@ class Sandbox:
                 await self._judge.conclude(batch, None)
                 is_announced = True
                 self._close(batch.range)
-            received = await run.capture.read()
+            received = await _read_output(batch)
             if run.capture.error is not None:
                 execution.stop(lost_output(run.capture.error), GRACE_S)
             if batch.range.is_open or is_announced:
                 await self._wait_for_output(batch, execution, received)
-        await run.capture.read()
+        await _read_output(batch)
 
     async def _await_last(self, batch: RunBatch, execution: Execution) -> None:
         """Wait until a batch reaches its last run, and make that the current one."""
@@ -556,6 +546,21 @@ class Sandbox:
         await changed.wait()
         for fd in pipes:
             self._loop.unwatch(fd)
+
+
+def _needs_sigill_detector(needs: Needs, task: PreparedRun) -> bool:
+    """A pool's task has a tracer of its own."""
+    is_full = task.view is not None and task.view.way is Way.FULL
+    is_pool = needs.submitter is not None and needs.submitter.is_pool
+    return is_full and not is_pool and has_older_processor(needs)
+
+
+async def _read_output(batch: RunBatch) -> int:
+    """Take what a batch's current run has printed; return how many bytes that was."""
+    received = await batch.run.capture.read()
+    if batch.run.capture.out.has_sought:
+        batch.watch.note("it prints the path of its directory", Lack.REAL_PATH)
+    return received
 
 
 def _stop_if_asked(batch: RunBatch) -> None:

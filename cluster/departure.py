@@ -34,18 +34,9 @@ from cluster.scheduling.jobs.early_tasks import TYPES_MAX, type_of
 from cluster.scheduling.jobs.job_index import DISK_STEP_BYTES
 from cluster.scheduling.rules.eligibility import CONDITIONS, FIT, SOFTWARE, asks_of
 from cluster.scheduling.rules.pairing import Pairing, RuleContext
-from cluster.scheduling.rules.way_choice import CALLER_IS_AWAY
 from cluster.scheduling.scheduler import Scheduler
 from records.compat import NamedTuple
-from records.record import (
-    NO_CONTENT,
-    SMALL_BYTES,
-    Checking,
-    Content,
-    Record,
-    Run,
-    State,
-)
+from records.record import NO_CONTENT, SMALL_BYTES, Content, Record, Run, State
 from records.ways import Way, way_of
 
 if TYPE_CHECKING:
@@ -335,7 +326,7 @@ class Departure:
             return _YES
         if any(pairing.worker.clairvoyant == self._writer for pairing in fitting):
             return _RELAYS
-        if fitting[0].restrictions.check is not Checking.NONE:
+        if fitting[0].restrictions.is_checked:
             return _CHECKING
         if any(_outgrows_trace(scheduler, pairing) for pairing in fitting):
             return _UNSENT
@@ -378,20 +369,8 @@ def _needs_caller(scheduler: Scheduler, record: Record) -> bool:
         Pairing(context, w, record, 0.0) for w in others.values() if w.is_permanent
     )
     return not any(
-        p.passes(rules) and not (_outgrows_trace(scheduler, p) or _loses_packages(p))
-        for p in pairings
+        p.passes(rules) and not _outgrows_trace(scheduler, p) for p in pairings
     )
-
-
-def _loses_packages(pairing: Pairing) -> bool:
-    """Return whether a Python task would lose its caller's packages.
-
-    Without a trace, a Python task tries the node's packages, and may well fail.
-    """
-    submitter = pairing.remote_submitter
-    needs_packages = submitter is not None and submitter.is_pool
-    is_cut_off = needs_packages and pairing.choice is CALLER_IS_AWAY
-    return is_cut_off and pairing.context.programs.used_by(pairing.record).has_callers
 
 
 def _outgrows_trace(scheduler: Scheduler, pairing: Pairing) -> bool:

@@ -39,15 +39,14 @@ async def _serve(role: Role, stream: Stream, job: str) -> None:
         versions_in_place,
     )
     from commands.port import remote_work
-    from commands.software import replaced, survey
+    from commands.submit import unknown_program
 
     functions = [
         seven_field_files.store_files,
         seven_field_files.existing_files,
         caller_clock.seconds_until,
-        choosing.existing_paths,
+        choosing.plain_paths,
         directory_listing.changed_since_fetched,
-        directory_listing.project_above,
         output_writing.apply_draft,
         output_writing.drop_draft,
         output_writing.extend_draft,
@@ -56,8 +55,7 @@ async def _serve(role: Role, stream: Stream, job: str) -> None:
         outside_versions.note_final_versions,
         job_disks.examine_disks,
         job_disks.is_former_source,
-        replaced.replaced_programs,
-        survey.installed_programs,
+        unknown_program.is_file,
         versions_in_place.absent_paths,
         versions_in_place.first_changed,
         versions_in_place.have_versions,

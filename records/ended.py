@@ -28,6 +28,7 @@ WITHDRAWN = (
 )
 
 
+HALF_WRITTEN = "; it ran directly, so files may be half written"  # ends a cause
 OUT_OF_ROOM = "it has run out of room for files"
 INPUT_CHANGED = "{} has changed or gone since the task was added"
 RESULT_CHANGED = (
@@ -97,7 +98,6 @@ def was_returned(run: Run, kind: CauseKind) -> bool:
 class Lack(Enum):
     """What a run has lacked that a local bash would have had."""
 
-    PROGRAM = auto()
     PROCESSOR = auto()  # one that is new enough for a program
     FILE = auto()  # one that was not sent, such as a dummy
     PATH = auto()  # a path in the command, outside its directory; known at the start
@@ -107,13 +107,17 @@ class Lack(Enum):
     CALLERS_PROGRAM = auto()  # an answer from that machine about a part of a program
     HOME = auto()  # something that only a run on the caller's machine can have
     DIRECT = auto()  # something that only a run in the real directory there can have
+    REAL_PATH = auto()  # the directory's own path, where a copy has shown another
     NO_VIEW = auto()  # something that cannot be done in a view
+    MOUNT = auto()  # a view, which could not be mounted
     SERVER = auto()  # the view's server, which has ended
     VERSION = auto()  # a file as it was at the add; no further run could have it
+    INPUT = auto()  # its caller's standard input, which was not sent
     ROOM = auto()  # room for its files
     DISK = auto()  # a disk of the caller's machine, which is away or full for now
     EFFECT = auto()  # an effect outside its results, which a sealed copy must not have
     # Only a pool's monitor notices these.
+    PROGRAM = auto()
     SHARING = auto()  # the very file that other calls change too
     # The rights of a set-id program or of a debugger, which a monitor takes away.
     RIGHTS = auto()
@@ -157,9 +161,7 @@ class Ended(NamedTuple):
     untraced: bool | None = None
     covered: bool | None = None
     whole: tuple[str, ...] | None = None
-    build: str | None = None
     nospace: bool | None = None
     wrote: str | None = None
-    # For verdicts.py, which decides what they mean.
-    void: Void | None = None
-    difference: str = ""  # of this machine's software, which may explain a failure
+    connected: bool | None = None
+    void: Void | None = None  # for verdicts.py, which decides what it means

@@ -36,10 +36,13 @@ from records.noted_disks import Disks, parse_disks
 from records.submitter import (
     CATALOG_NAME,
     DIRECTORY_NAME,
+    IN_TURN,
     MINE,
     MISSES_MAX,
     NODE,
     REQUIREMENTS_MAX,
+    SIDE_BY_SIDE,
+    USUAL,
     VARIABLES_NAME,
     Submitter,
 )
@@ -155,6 +158,8 @@ class Needs(NamedTuple):
     # cannot do without, and whether another task has added it.
     programs: tuple[str, ...] = ()
     is_nested: bool = False
+    # The caller's standard input was not sent, so the task fails if it reads its own.
+    lacks_input: bool = False
 
     @property
     def common(self) -> Needs:
@@ -356,12 +361,17 @@ def _link(value: object) -> tuple[str, str]:
 @lru_cache(maxsize=NEEDS_CACHED)
 def _decode_submitter(text: object) -> Submitter:
     values: dict[str, object] = dict(zip(SUBMITTER, Submitter()))
-    fields = dict(mapping(json.loads(string(text))))
-    if "server" in fields:  # Formats up to 7 have only the name of what ties a task.
-        fields["only"] = "it uses " + string(fields.pop("server"))
-    for name, each in fields.items():
+    for name, each in _in_format_8(mapping(json.loads(string(text)))).items():
         values[name] = SUBMITTER[name](each)
     return Submitter._make(values.values())
+
+
+def _in_format_8(stored: Mapping[str, object]) -> Mapping[str, object]:
+    """Convert the fields of a submitter that an earlier format has written."""
+    fields = {name: stored[name] for name in stored if name not in ("mount", "sudo")}
+    if "server" in fields:
+        fields["only"] = "it uses " + string(fields.pop("server"))
+    return fields
 
 
 @lru_cache(maxsize=NEEDS_CACHED)
@@ -484,13 +494,14 @@ NEEDS: dict[str, tuple[str, Parser[object]]] = {  # field of Needs -> JSON name,
     "disks": ("disks", parse_disks),
     "programs": ("prog", many(parse_path, PROGRAMS_MAX)),
     "is_nested": ("nested", flag),
+    "lacks_input": ("unsent", flag),
 }
 _NEEDS_IN_ORDER = dict(NEEDS[field] for field in Needs._fields)
 _USUAL_NEEDS: dict[str, object] = dict(zip(_NEEDS_IN_ORDER, NO_NEEDS))
 SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submitter
     "id": text_to(1000),
     "os": text_to(1000),
-    "use": matching(f"{MINE}|{NODE}"),
+    "use": matching(f"{USUAL}|{MINE}|{NODE}"),
     "one": flag,
     "req": many(parse_path, REQUIREMENTS_MAX),
     "far": many(parse_path, REQUIREMENTS_MAX),
@@ -512,12 +523,11 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "home": parse_path,
     "paths": many(parse_path, REQUIREMENTS_MAX),
     "unlisted": flag,
-    "mount": flag,
     "usage": text_to(64),
     "tools": flag,
-    "sudo": flag,
     "cpu": parse_features,
     "only": parse_path,
+    "direct": matching(f"{IN_TURN}|{SIDE_BY_SIDE}"),
     "lean": flag,
     "unkept": flag,
 }

@@ -54,7 +54,7 @@ UNFINISHED = (State.WAITING, State.RUNNING)
 LIVING = (Phase.GRANTED, Phase.STARTED)
 FINAL = Phase.RETURNED  # this phase and the later ones cannot be refuted
 HOME = "home"  # Record.brought: the results were delivered, with nothing to report
-FILES, PROGRAMS, DISK = "files", "programs", "disk"  # Detail.awaits
+FILES, DISK = "files", "disk"  # Detail.awaits
 # Begins Record.undelivered if the delivery is repeated once a disk is back or has room.
 AWAITS_DISK = "they wait, because "
 
@@ -171,8 +171,9 @@ class Detail(TypedDict, total=False):
     untraced: bool  # its view has served data files that are not in the job's trace
     covered: bool  # the trace of its grant has all that its view has served
     whole: tuple[str, ...]  # digests of inputs that it read in parts, but almost fully
-    build: str  # a program whose build on its worker differed from the submitter's
+    build: str  # only in runs of formats up to 7; nothing reads it
     nospace: bool  # it has printed that a disk was full, and nothing else shows that
+    connected: bool  # it has connected to another machine, so it is not repeated
     wrote: str  # a DirectWrite for each of `Needs.targets`, up to the last write
     # The remaining fields are described in Evidence, and are read through it.
     lack: str
@@ -198,13 +199,13 @@ class Evidence(NamedTuple):
     Only the fields that are not empty are stored in the run's Detail.
     """
 
-    lack: str = ""  # the program that it lacked
+    lack: str = ""  # the path outside its directory that its machine lacked
     void: str = ""  # any other reason why it does not count
     missed: str = ""  # the path that it needed, and had not been sent
     beyond: bool = False  # it needed more than the trace, while the submitter was away
-    awaits: str = ""  # FILES or PROGRAMS of the absent submitter, or a DISK there
-    sign: str = ""  # what is different about its machine, and may have made it fail
-    blame: str = ""  # what the job is to avoid: a node's lasting id, a system, or a way
+    awaits: str = ""  # FILES of the absent submitter, or a DISK there
+    sign: str = ""  # why its failure is to be checked at home
+    blame: str = ""  # what the job is to avoid: a machine, a way, or both
     filled: str = ""  # the lasting id of its node, if the disk there has filled up
     room: int = 0  # the free bytes that were too few; 0 if inodes or a quota ran out
     crowded: bool = False  # other runs or stored files had taken a part of that disk
@@ -252,7 +253,7 @@ class Run(NamedTuple):
 
     @property
     def is_suspect(self) -> bool:
-        """Whether it failed with a sign that its machine was the cause."""
+        """Whether it failed on another machine, which may have been the cause."""
         return "sign" in self.detail and self.phase is Phase.ENDED and not self.is_good
 
     @property
@@ -288,6 +289,11 @@ class Run(NamedTuple):
         return "sealed" in self.detail
 
     @property
+    def is_direct(self) -> bool:
+        """Whether it works in the caller's real directory, and so cannot be undone."""
+        return self.detail.get("way") == "direct"
+
+    @property
     def is_untrusted(self) -> bool:
         """Whether its results come from a machine that other people administer."""
         return is_untrusted(self.detail)
@@ -308,29 +314,21 @@ class Run(NamedTuple):
         return [content for content in printed if content.digest] + self.results
 
 
-class Checking(IntEnum):
-    """A waiting task's part in checking the failures of its job."""
-
-    NONE = 0
-    DUE = 1  # the submitter's machine is to run it
-    AWAITED = 2  # it has failed too, and waits for the outcome of another task
-
-
 class Restrictions(NamedTuple):
     """The limits that earlier runs put on where a waiting task may run.
 
     verdicts.py derives them. A *blame* is a string that names something to avoid: a
-    node's lasting id, a system, or a way of running.
+    machine, a way of running, or that way on that machine.
     """
 
     avoided: frozenset[str] = frozenset()  # the blames that its job avoids
     doubted: frozenset[str] = frozenset()  # the blames that are avoided until a check
-    check: Checking = Checking.NONE
+    is_checked: bool = False  # it has failed elsewhere, and its home is to try it
     # These follow from the task's own record.
     has_missed: bool = False  # a run needed a file that was not sent
     is_beyond_trace: bool = False  # a run needed more than the job's trace
     awaits: frozenset[str] = frozenset()  # see Evidence
-    is_released: bool = False  # it need not wait for its submitter's programs
+    is_released: bool = False  # it may use other programs than its submitter's
     filled: frozenset[str] = frozenset()  # the nodes whose disks it has filled alone
     room: int = 0  # free bytes that are too few for it
 
@@ -571,6 +569,10 @@ class Record:
     def disks(self) -> Disks:
         """The disks that it expects on its caller's machine."""
         return self.accepted[1] or self.needs.disks
+
+    def lost_direct_runs(self) -> list[Run]:
+        """Return the direct runs of which nobody knows how far they have got."""
+        return [r for r in self.runs.values() if r.phase is Phase.LOST and r.is_direct]
 
     def may_move_for_memory(self) -> bool:
         """Return whether a run that runs out of memory is repeated, alone."""

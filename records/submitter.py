@@ -1,9 +1,8 @@
 """What a task keeps about the machine and the shell that added it. Pure (D6).
 
 A task of `run`, `map` or `add` should give what its command line would give there. Its
-record holds what the leader needs to place it. Two contents, which are shared by all
-tasks of a job and usually by all jobs of a shell, hold what only a worker needs: the
-names of the submitter's programs, and its variables (node/software/profile.py).
+record holds what the leader needs to place it. Only a worker needs its variables, so
+they are a content, which all jobs of a shell share (node/software/profile.py).
 
 A *requirement* is something that a machine has or lacks, written as KIND SUBJECT:
 
@@ -32,9 +31,14 @@ BUILD, PACKAGES, SHARED_HOME = "build", "packages", "home"
 REQUIREMENTS_MAX = 100  # of one task
 MISSES_MAX = 4  # dummies that a task opens before it gets the whole directory
 
-MINE, NODE = "mine", "node"  # the values of --programs
+# Whose programs a task uses; see ways.py. USUAL stands for no --programs. Formats up to
+# 7 store nothing for that, and their tasks count as ANY.
+USUAL, MINE, ANY, NODE = "usual", "mine", "", "node"
+# How the direct runs of a job are ordered: as in a loop, or as --direct asks.
+IN_TURN, SIDE_BY_SIDE = "turn", "side"
 # These stand in `Needs.files` where a file's name would. No path has two slashes.
-CATALOG_NAME, VARIABLES_NAME = "//programs", "//variables"
+VARIABLES_NAME = "//variables"
+CATALOG_NAME = "//programs"  # only in formats up to 7; nothing reads it
 DIRECTORY_NAME = "//files"  # see node/view/directory_index.py
 SAME_FILE = "//"  # in `paths`: a likeness.place_of follows, so no other file will do
 
@@ -47,7 +51,7 @@ class Submitter(NamedTuple):
 
     node: str = ""  # the submitter's lasting id
     system: str = ""  # the submitter's operating system, release and architecture
-    programs: str = ""  # --programs: MINE, NODE, or '' if the user did not say
+    programs: str = ANY
     # The task's conditions name one node, and the task sees that machine as it is.
     is_for_one_machine: bool = False
     required: tuple[str, ...] = ()  # the task's requirements that the submitter meets
@@ -80,24 +84,20 @@ class Submitter(NamedTuple):
     # which may load any of them.
     packages: str = ""
 
-    # The next five fields describe files that only a full view is sure to supply; see
-    # cluster/scheduling/rules/fallbacks.py.
-    above: str = ""  # a path in the command that leads through ..
+    # The next four fields describe files that a copy of the directory would lack; see
+    # cluster/scheduling/rules/way_choice.py.
+    above: str = ""  # a path that leads through .., or to the real directory
     # A SHARED_HOME requirement, if the command names a path in the home directory.
     home: str = ""
     paths: tuple[str, ...] = ()  # the command's other paths outside its directory
     is_unlisted: bool = False  # The task may use files that would get no dummies.
-    # The task needs a view even on the submitter, because of `above`, `is_unlisted` or
-    # `lacks_neighbours`.
-    needs_view: bool = False
-
     usage: str = ""  # equal for jobs that probably load the same programs and modules
     is_tools_only: bool = False  # The task calls only well-known tools, and no code.
-    calls_set_id: bool = False  # The task calls a set-id program, such as sudo.
     features: str = ""  # the instruction sets of the submitter; see features.py
     # Why only the submitter's machine may run the task, as a clause that begins with
     # "it". A sentence with the option that would lift this may follow.
     home_only: str = ""
+    direct: str = ""  # IN_TURN or SIDE_BY_SIDE, if the add has chosen the direct way
     # Only the files that the command names were sent, so a view has to supply all
     # others.
     lacks_neighbours: bool = False
@@ -159,7 +159,6 @@ def demands_of(submitter: Submitter | None) -> Submitter | None:
         paths=(),
         usage="",
         is_tools_only=False,
-        calls_set_id=False,
         features="",
     )
 

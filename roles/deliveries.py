@@ -38,7 +38,12 @@ from records.ended import CauseKind, classify
 from records.record import Content, Phase, Record
 from records.submitter import DIRECTORY_NAME
 from records.targets import own_paths
-from records.ways import direct_runs, may_write_outside, was_cut_off_at_home, way_of
+from records.ways import (
+    may_write_outside,
+    runs_writing_outside,
+    was_cut_off_at_home,
+    way_of,
+)
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -127,7 +132,7 @@ class ResultDeliveries:
         scheduler = self._core().scheduler
         home = scheduler.caller_of(record)
         submitter = record.needs.submitter
-        if any(run.is_good for run in direct_runs(record)):
+        if any(run.is_good for run in runs_writing_outside(record)):
             return True
         if (
             home is None

@@ -250,7 +250,7 @@ class Machine(Generic[CoreT]):
             spawn(self.sandbox.check(effect.conditions))
 
     async def _look_up(self, effect: effects.LookUp) -> None:
-        answers = await self.sandbox.program_detector.look_up(effect.requirements)
+        answers = await self.sandbox.equipment.look_up(effect.requirements)
         self.core.lookups.on_looked_up(answers)
 
     def _move_files(

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from cluster.frames import Offer
     from cluster.ghostcore import GhostCore
     from node.delivery.delivery import DeliveryOutcome
+    from node.runs.direct_way import DirectTimes
     from node.view.directory_index import ParentTask
     from node.view.worker.view_keeper import ViewKeeper
     from node.workspace.reusable_workspaces import ReusableWorkspaces
@@ -54,10 +55,12 @@ class NodeFiles:
         self.folder = WorkingDirectory(loop, streams, config.directory, self._protected)
         self._reusable: ReusableWorkspaces | None = None
         self._has_queue = False
+        self._direct_times: DirectTimes | None = None
         notes = os.path.join(config.home, "runs")
         contents = owner.store.contents
         self.runs = RunFiles(loop, config.directory, notes, contents, self._open_way)
         self.runs.workspaces = config.workspaces
+        self.runs.site = offer["site"]
         self._deliveries: ResultDeliveries | None = None
         streams.handlers[Service.DELIVER] = self._on_deliver
         self._offer = offer
@@ -118,6 +121,10 @@ class NodeFiles:
             from node.runs.piped_input import PipedInput
 
             way = PipedInput(way, self.runs, record, piece, recorder)
+        elif record.needs.lacks_input:
+            from node.runs.unsent_input import UnsentInput
+
+            way = UnsentInput(way, self.runs.loop, recorder)
         return self._with_disks(way, runs, hold) if record.disks else way
 
     def _with_disks(
@@ -145,6 +152,14 @@ class NodeFiles:
         key, record = runs[0]
         if not record.needs.has_workspace:
             return SharedWay(self.runs, runs[0])
+        if record.runs[key].is_direct:
+            from node.runs.direct_way import DirectTimes, DirectWay
+
+            times = self._direct_times or DirectTimes(
+                self._owner.config.home, self.deliveries().delivered_at
+            )
+            self._direct_times = times
+            return DirectWay(self._workspaces(), times, runs[0], recorder)
         if record.needs.file(DIRECTORY_NAME) is None:
             from node.runs.plain_way import PlainWay
 

@@ -74,7 +74,7 @@ class Requests:
 
     async def _look_up(self, stream: Stream, requirements: list[str]) -> Fields:
         """Say which requirements this machine meets, for tasks that are being added."""
-        answers = await self._owner.sandbox.program_detector.look_up(requirements)
+        answers = await self._owner.sandbox.equipment.look_up(requirements)
         self._owner.core.lookups.learn(answers)
         return dict(answers)
 

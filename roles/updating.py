@@ -1,7 +1,8 @@
 """A running node's part in an update; node/update/ does the rest.
 
-Before it restarts, a node takes no more tasks or calls, and tells waiting calls to
-attach again. Ghosts stop first and comrades after them, so that a ghost's runs are
+Before it restarts, a node takes no more tasks, and lets its direct runs end, since they
+cannot be requeued. It then takes no more calls, and tells waiting calls to attach
+again. Ghosts stop first and comrades after them, so that a ghost's runs are
 handed back while it still has a clairvoyant, and do not count as lost.
 """
 
@@ -50,7 +51,9 @@ class Updating:
         from node.update.receiving import Receiver  # An idle node does without it.
 
         receiver = Receiver(self._owner.config, self._owner.loop, self._leave)
-        return await receiver.serve(stream, action, ticket)
+        answer = await receiver.serve(stream, action, ticket)
+        tasks = self._owner.core.executor.direct_tasks()
+        return {**answer, "awaits": tasks[0].shown} if tasks else answer
 
     async def on_release_calls(self, stream: Stream) -> Fields:
         """Have the waiting calls of a ghost that is about to restart attach again."""
@@ -59,11 +62,13 @@ class Updating:
 
     def _leave(self) -> None:
         self._owner.core.executor.offer["draining"] = True
-        self._owner.control.leave()
         spawn(self._stop_when_free())
 
     async def _stop_when_free(self) -> None:
         owner = self._owner
+        while owner.core.executor.direct_tasks():
+            await owner.loop.sleep(POLL_S)
+        owner.control.leave()
         clients = owner.control.clients
         boxes = owner.core.replicas.boxes
         if owner.control.is_ghosts:

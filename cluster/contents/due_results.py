@@ -34,7 +34,7 @@ from records.record import (
     Record,
     State,
 )
-from records.ways import direct_runs
+from records.ways import runs_writing_outside
 from taskqueue import Queue
 
 AT_ONCE = 8  # deliveries to one directory
@@ -291,7 +291,7 @@ class DueResults:
 
     def _may_still_write(self, record: Record, node: str) -> bool:
         """Return whether a duplicate run at home could overwrite a task's results."""
-        runs = direct_runs(record) if len(record.runs) > 1 else []
+        runs = runs_writing_outside(record) if len(record.runs) > 1 else []
         is_on_ghost = any(run.phase in LIVING and run.worker == node for run in runs)
         return is_on_ghost or bool(runs and record.key in self._running.values())
 

@@ -59,7 +59,9 @@ class Ancestry:
         self.tasks: dict[str, InheritedResult | None] = {}
         # Labels and roots whose change outdates this. A root has its successful run.
         self.watched: dict[str, str] = {}
+        self.direct_until = 0.0  # the end of their last direct run, by its home's clock
         if first is not None:
+            self.direct_until = first.direct_until
             self.tasks = first.tasks.copy()
             self.watched = first.watched.copy()
 
@@ -78,6 +80,7 @@ class Inheritance:
         self.results = results = list(filter(None, ancestry.tasks.values()))
         self.keys = {result.key for result in results}
         self.roots = [result.root for result in results]
+        self.maybe_away = [result.key for result in results]  # see `awaits_delivery`
         self._manifests = [
             File("results of " + result.key, result.left.digest, result.left.size, 0)
             for result in results
@@ -171,6 +174,23 @@ class Chains:
             del self._cache[next(iter(self._cache))]
         return found
 
+    def follows_direct(self, record: Record) -> bool:
+        """Return whether a direct run has changed what a task is to see since its add.
+
+        No result describes those changes, so only the real directory has them.
+        """
+        return self.inheritance(parents_of(record)).ancestry.direct_until > record.added
+
+    def awaits_delivery(self, record: Record) -> bool:
+        """Return whether a result that a task is to see has not reached its home."""
+        keys = self.inheritance(parents_of(record)).maybe_away
+        while keys:
+            earlier = self._queue.records.get(keys[-1])
+            if earlier is not None and earlier.is_away:
+                return True
+            keys.pop()
+        return False
+
     def is_behind(self, record: Record, run_key: str) -> bool:
         """Return whether a run's leader knew of results that this comrade does not.
 
@@ -203,6 +223,9 @@ class Chains:
                 if heir is not None:
                     watched[heir.root] = _successful_run(heir)
                     ancestry.tasks[heir.root] = _result_of(heir)
+                    runs = (run.detail for run in heir.runs.values() if run.is_direct)
+                    ends = (detail.get("end", 0.0) for detail in runs)
+                    ancestry.direct_until = max([ancestry.direct_until, *ends])
             elif task.root not in entered and task.root not in ancestry.tasks:
                 entered.add(task.root)
                 new = [p for p in parents_of(task) if "/" not in p or p not in watched]

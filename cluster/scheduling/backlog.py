@@ -24,10 +24,9 @@ from cluster.contents.inventory import Inventory
 from cluster.contents.traces import Traces
 from cluster.frames import Holding, Presence
 from cluster.scheduling.capacity import Worker
+from cluster.scheduling.jobs.findings import Verdicts
 from cluster.scheduling.jobs.job_index import JobIndex
-from cluster.scheduling.jobs.job_programs import JobPrograms
 from cluster.scheduling.jobs.peaks import Peaks, size_class
-from cluster.scheduling.jobs.verdicts import Verdicts
 from cluster.scheduling.rules.eligibility import asks_of
 from cluster.scheduling.rules.preferring import Preferences
 from cluster.scheduling.waiting_groups import (
@@ -84,14 +83,13 @@ class Backlog:
         self.inputs = InputDemand(self.chains, inventory)
         self.disks = DiskDemand()
         self.traces = Traces()
-        self.verdicts = Verdicts(self._on_verdict)
+        self.verdicts = Verdicts(self.chains, self._on_verdict)
         self.requirements: Counter[str] = Counter()  # of the unfinished tasks
         self.workers: dict[str, Worker] = {}  # those that are present, by writer
         self.unfinished: deque[Record] = deque()  # by age
         self.jobs = JobIndex(queue)
         self.groups = WaitingGroups()
         self.peaks = Peaks()
-        self.programs = JobPrograms()
         self.preferences = Preferences()
         self.countdowns: Countdowns | None = None  # until a task has --at
         # What holds tasks back -> the keys of those tasks.
@@ -117,11 +115,9 @@ class Backlog:
         self.inputs.on_change(record, old, new)
         self.disks.on_change(record, new)
         self.traces.on_change(record, old, new)
-        self.verdicts.on_change(record, is_gone=new is None)
+        self.verdicts.on_change(record, old, new)
         self.groups.on_change(record, old, new)
-        self.programs.learn(record)
         if new is None and record.label not in self.queue.labels:
-            self.programs.forget(record.label)
             self.peaks.forget(record.label)
         elif record.runs and self.peaks.learn(record):
             self.place_later(self.queue.labels[record.label])

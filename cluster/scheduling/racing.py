@@ -30,6 +30,7 @@ from cluster.scheduling.timing.move_costs import is_beside
 from records.ended import CauseKind, was_returned
 from records.keys import run_order
 from records.record import Phase, Record, State
+from records.ways import Way
 
 COPIES_MAX = 3  # of a task with --race; a copy may fail, be void or lose its node
 SHORT_S = 2.0  # shorter tasks are not worth a sealed copy
@@ -106,6 +107,8 @@ class Races:
         context = self._context
         worker = here.worker
         record = here.record
+        if here.choice.way is Way.DIRECT:
+            return False
         if not (self._is_spare(here) if record.needs.race else here.is_at_home):
             return False
         theirs = context.speed_of(there.worker, there.now)
@@ -175,7 +178,7 @@ def _may_be_copied(record: Record, run_key: str) -> bool:
     copies = [r for r in record.runs.values() if r.original]
     if record.living() != [run_key] or run_order(run_key)[0] <= record.lost_attempt:
         return False
-    if run.original or run.is_in_range or "printed" in run.detail:
+    if run.original or run.is_in_range or run.is_direct or "printed" in run.detail:
         return False
     has_ended = any("exit" in each.detail for each in record.rivals(run_key))
     return not (has_ended or (record.needs.race and len(copies) >= COPIES_MAX))

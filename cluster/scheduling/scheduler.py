@@ -16,7 +16,8 @@ The policy:
 6. A task that failed goes to a worker where it has not failed, if there is one.
 7. A worker that keeps failing a job which succeeds elsewhere gets few of its tasks
    (streaks.py), unless they were added there: those fail as in the caller's shell.
-8. A task that lost its worker twice runs alone; after LOSSES_MAX it is given up.
+8. A task that lost its worker twice runs alone; after LOSSES_MAX it is given up. A
+   direct run waits for its worker, and fails if that comes back as another process.
 9. Short tasks are granted in ranges (ranges.py).
 
 Void runs and suspect failures (verdicts.py) count for neither 6 nor 7.
@@ -53,6 +54,7 @@ from cluster.scheduling.timing.end_times import EndTimes, is_open_ended
 from cluster.scheduling.timing.precautions import Precautions
 from cluster.scheduling.timing.spare_room import SpareRoom
 from cluster.scheduling.waiting_groups import OwnerGroups, WaitingGroup, job_for_turns
+from records.ended import HALF_WRITTEN
 from records.keys import run_order
 from records.record import (
     LIVING,
@@ -513,6 +515,8 @@ class Scheduler(Backlog):
             return False
         if len(record.runs) >= RUNS_MOST:
             self.queue.change(record.key, "given_up", "handed back too often")
+        elif any(run.worker != worker.writer for run in record.lost_direct_runs()):
+            self.queue.change(record.key, "given_up", "its node stopped" + HALF_WRITTEN)
         elif len(record.attempts(Phase.LOST)) >= LOSSES_MAX:
             cause = f"lost its node {LOSSES_MAX} times"
             self.queue.change(record.key, "given_up", cause)
@@ -526,7 +530,9 @@ class Scheduler(Backlog):
         count = ranges.length_for(head) - 1
         record = head.record
         shape = record.group_shape
-        if not count or shape is None or self.is_failing(head.worker, record):
+        if not count or head.choice.way is Way.DIRECT:
+            return []
+        if shape is None or self.is_failing(head.worker, record):
             return []
         if record.label in self.disks.results:  # There may be room for only one more.
             return []
@@ -572,9 +578,11 @@ class Scheduler(Backlog):
 
     def _terms(self, worker: Worker, record: Record, now: float) -> dict[str, object]:
         """Return what a grant says about the way to run; a ghost could not know it."""
+        way = Pairing(self, worker, record, now).choice.way
+        if way is Way.DIRECT:
+            return {"way": way.value}
         if not worker.is_trusted or record.needs.file(DIRECTORY_NAME) is None:
             return {}
-        way = Pairing(self, worker, record, now).choice.way
         caller = self.caller_of(record)
         trace = self.trace_of(record)
         terms: dict[str, object] = {} if caller is None else {"caller": caller.node_id}

@@ -1,9 +1,9 @@
 """Ending the tasks that wait for a machine which does not exist. Pure (D6).
 
-The leader does this. It upholds a suspect failure that will not be checked, and gives
-up on a task if every machine that it may use lacks its programs, the view that it
-needs, or room for its files. A task that only the submitter's machine can run is not
-such a case: it waits.
+The leader does this. It upholds a suspect failure that will not be checked. It gives up
+on a task if every machine that it may use lacks its programs, its files or room for
+them, or if only the caller's machine may run it and is too small. While that machine
+is merely off or drained, the task waits.
 """
 
 from __future__ import annotations
@@ -15,22 +15,27 @@ from cluster.owner import Owner
 from cluster.replication.membership import Membership
 from cluster.scheduling.backlog import SCAN
 from cluster.scheduling.capacity import Runs, Worker
-from cluster.scheduling.jobs.verdicts import ANY_VIEW, Findings
+from cluster.scheduling.jobs.findings import Findings
+from cluster.scheduling.jobs.verdicts import ANY_VIEW
 from cluster.scheduling.rules.eligibility import (
     CONDITIONS,
     FIT,
     HARDWARE,
     MORE_ROOM,
+    RESOURCES,
+    ROOM,
+    SIZE,
     SOFTWARE,
     UNSEEN_FILES,
 )
 from cluster.scheduling.rules.pairing import Pairing
+from cluster.scheduling.rules.way_rules import why_home_only
 from cluster.scheduling.scheduler import Scheduler
 from records.encoding import GIVEN_UP_BYTES_MAX
 from records.ended import NO_MACHINE
-from records.record import Checking, Record, Shape, State
+from records.record import Record, Shape
 
-AWAY_S = 20.0  # a check waits this long for a last resort that is off or paused
+AWAY_S = 20.0  # a check waits this long for a home that restarts, or has other work
 REPORT_S = 2.0  # for all nodes to report which conditions hold there
 REVIEW_S = 0.5  # between two looks at all groups
 NAMED_MAX = 3  # machines in a cause
@@ -61,34 +66,36 @@ class UnrunnableTasks:
 
     def _uphold(self) -> None:
         for findings in self._scheduler.verdicts.checking():
-            patience_s = self._patience_s(findings)
-            if patience_s is None:
-                findings.uncheckable_since = None
-                continue
-            # This outlasts the present suspects, so a job waits only once.
-            if findings.uncheckable_since is None:
-                findings.uncheckable_since = self._owner.now
-            if self._owner.is_due(findings.uncheckable_since + patience_s):
-                for record in sorted(findings.unchecked.values()):
-                    if record.state is State.WAITING:
-                        self._scheduler.queue.change(record.key, "upheld", True)
+            waiting = [r for r in findings.unchecked.values() if not r.living()]
+            due = sorted(filter(findings.is_to_check, waiting))
+            is_hopeless = bool(due) and self._is_uncheckable(findings, due[0])
+            for record in sorted(waiting):
+                if is_hopeless or not findings.is_to_check(record):
+                    self._scheduler.queue.change(record.key, "upheld", True)
 
-    def _patience_s(self, findings: Findings) -> float | None:
-        """Return how long to wait for a job's check; None if it is going to happen."""
-        if findings.has_own_failure:
-            return 0.0
-        record = findings.unchecked[findings.checked]
-        if record.state is not State.WAITING:
-            return None
-        resort = next((p for p in self._pairings(record) if p.is_at_home), None)
-        if resort is None or resort.worker.paused or resort.worker.stuck:
+    def _is_uncheckable(self, findings: Findings, record: Record) -> bool:
+        patience_s = self._patience_s(record)
+        if patience_s is None:
+            findings.uncheckable_since = None
+            return False
+        # This outlasts the present suspects, so a job waits only once.
+        if findings.uncheckable_since is None:
+            findings.uncheckable_since = self._owner.now
+        return self._owner.is_due(findings.uncheckable_since + patience_s)
+
+    def _patience_s(self, record: Record) -> float | None:
+        """Return how long to wait for a task's check; None if it is going to happen."""
+        home = next((p for p in self._pairings(record) if p.is_at_home), None)
+        if home is None or home.worker.is_stopping:
             return AWAY_S
-        if resort.worker.draining:
-            return AWAY_S if resort.worker.is_stopping else 0.0
-        rule = resort.first_against(FIT)
-        if rule is None:
-            return None
-        return REPORT_S if rule is CONDITIONS or rule in SOFTWARE else 0.0
+        if not home.worker.is_open:
+            return 0.0
+        rule = home.first_against(FIT)
+        if rule is not None:
+            return REPORT_S if rule is CONDITIONS or rule in SOFTWARE else 0.0
+        # Another job's task may even be waiting for this one.
+        labels = {task.label for task in home.worker.runs.values()} - {""}
+        return None if record.label in labels or home.passes(ROOM) else AWAY_S
 
     # --- programs that no permitted machine has ---------------------------------------
 
@@ -118,8 +125,14 @@ class UnrunnableTasks:
         """Return why no machine will ever run a task, or ''."""
         pairings = self._pairings(record)
         resort = next((p for p in pairings if p.is_at_home), None)
-        if resort is None or resort.restrictions.check is not Checking.NONE:
+        if resort is None or resort.restrictions.is_checked:
             return ""
+        too_small = next(
+            resort.objections((SIZE["cores"], SIZE["memory"], RESOURCES)), ""
+        )
+        if too_small and why_home_only(resort):
+            only = f"only {record.adder} may run it ({too_small})"
+            return _shortened(f"{NO_MACHINE}{only}: {why_home_only(resort)}")
         if resort.restrictions.filled and not any(map(_may_have_room, pairings)):
             void = record.shortages()[-1].void
             return _shortened(f"{void}, and no machine has more")

@@ -47,6 +47,7 @@ class Releases:
             movable = [
                 run_key
                 for run_key, record in sorted(worker.runs.items())
+                if not record.runs[run_key].is_direct
                 if any(self._could_run(w, facts_of(w.node_id), record) for w in others)
             ]
             if movable and local[worker.writer]:

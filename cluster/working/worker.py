@@ -34,17 +34,25 @@ from typing import Callable, Iterable, Mapping, Sequence
 from cluster.effects import Check, Kill, Start, Want
 from cluster.frames import Offer, Processor, clipped
 from cluster.owner import Owner
-from cluster.scheduling.jobs.verdicts import verdict_on
+from cluster.scheduling.jobs.verdicts import RunDecision, verdict_on
 from cluster.working import rival_runs
 from cluster.working.rival_runs import SUPERFLUOUS, unwanted
 from conditions import Condition
 from records import node_properties
 from records.compat import NamedTuple
-from records.ended import DELETED, HANDED_BACK, OUT_OF_MEMORY, OUTRUN, TAKEN_BACK, Ended
+from records.ended import (
+    DELETED,
+    HALF_WRITTEN,
+    HANDED_BACK,
+    OUT_OF_MEMORY,
+    OUTRUN,
+    TAKEN_BACK,
+    Ended,
+)
 from records.keys import run_order
-from records.needs import File
-from records.record import LIVING, UNFINISHED, Detail, Phase, Record
-from records.submitter import VARIABLES_NAME
+from records.needs import NO_NEEDS, File
+from records.record import LIVING, UNFINISHED, Detail, Phase, Record, Run
+from records.submitter import SIDE_BY_SIDE, VARIABLES_NAME
 from records.ways import Way, way_of
 from taskqueue import Queue
 
@@ -69,7 +77,7 @@ RANGE_LOST = "its range was taken for lost"
 NO_FILE = "an input file has not arrived yet"
 
 # The fields of Ended that Detail omits.
-UNRECORDED = ("run", "void", "difference")
+UNRECORDED = ("run", "void")
 
 
 class Identity(NamedTuple):
@@ -275,6 +283,22 @@ class RunKeeper:
         else:
             self._start(record, run_key, attempt)
 
+    def direct_tasks(self) -> list[Record]:
+        """Return the tasks that run directly here."""
+        tasks = (
+            (key, self._queue.records.get(task)) for key, task in self.mine.items()
+        )
+        return [task for key, task in tasks if task and task.runs[key].is_direct]
+
+    def _shares_turn(self, record: Record) -> bool:
+        """Return whether a direct run would overlap one that its job must end first."""
+        submitter = record.needs.submitter
+        if not any([run.is_direct for run in record.runs.values()]):
+            return False
+        if not record.label or (submitter and submitter.direct == SIDE_BY_SIDE):
+            return False
+        return any(task.label == record.label for task in self.direct_tasks())
+
     def _start(self, record: Record, run_key: str, attempt: int) -> None:
         if record.runs[run_key].is_sealed:
             self._sealed[run_key] = None
@@ -317,7 +341,8 @@ class RunKeeper:
         if not (submitter and submitter.may_repeat and record.needs.has_workspace):
             return False
         tried = sum([not run.is_unstarted for run in record.runs.values()])
-        return tried == 1 and record.label in self._proven_jobs
+        is_direct = any([run.is_direct for run in record.runs.values()])
+        return tried == 1 and not is_direct and record.label in self._proven_jobs
 
     def _free_units(self, name: str) -> list[int]:
         indices = range(self.offer["resources"].get(name, 0))
@@ -350,6 +375,8 @@ class RunKeeper:
         if len(running) < len(keys):
             return False  # A purged task is still stopping, and its size is unknown.
         if any(len(self._free_units(name)) < n for name, n in record.needs.resources):
+            return False
+        if self._shares_turn(record):
             return False
         together = [record, *running]
         if running and any(task.is_alone() for task in together):
@@ -432,18 +459,21 @@ class RunKeeper:
         """Learn that a run is over: ENDED, or RETURNED if it is void or was stopped."""
         key = self._let_go(end.run)
         record = self._queue.records.get(key)
-        freed = max(record.needs.memory, end.peak or 0) if record else MUCH_MEMORY
-        if self._checked or freed >= MUCH_MEMORY:
-            self.check_at = 0.0  # It may have made a condition true, or freed memory.
+        self._on_freed(
+            max(record.needs.memory, end.peak or 0) if record else MUCH_MEMORY
+        )
         why = self.killed.pop(end.run, "")
         if record and record.cancelled and (end.cause == DELETED or end.void):
             self._queue.change(key, "deleted", True)
-        submitter = record.needs.submitter if record and why != DELETED else None
+        needs = record.needs if record and why != DELETED else NO_NEEDS
         run = record.runs.get(end.run) if record else None
         grant = run.detail if run else Detail()
-        verdict = verdict_on(end, submitter, self.offer, grant)
-        evidence = verdict.evidence.stored()
         has_succeeded = end.exit == 0 and not end.cause  # before TERM reached it
+        verdict = verdict_on(end, needs, self.offer, grant)
+        if run and run.is_direct and not (has_succeeded or end.void or why == DELETED):
+            verdict = _cut_off(end, why)
+            why = ""  # It is never requeued.
+        evidence = verdict.evidence.stored()
         if record and rival_runs.is_dropped(record, end, why):
             self._advance(key, end.run, Phase.RETURNED, **rival_runs.dropping(end, why))
         elif verdict.is_repeated:
@@ -457,7 +487,7 @@ class RunKeeper:
             how = verdict.cause or end.cause or f"exit {end.exit}"
             why = why or f"it failed ({how}) while another copy ran"
             self._advance(key, end.run, Phase.RETURNED, why=why)
-        elif record and not why and _deserves_more_memory(record, end):
+        elif record and run and not why and _deserves_more_memory(record, run, end):
             why = "it ran out of memory"
             peak = end.peak or 0
             self._advance(
@@ -475,6 +505,10 @@ class RunKeeper:
             fields = zip(end._fields, end)
             detail = {k: v for k, v in fields if v is not None and k not in UNRECORDED}
             self._advance(key, end.run, Phase.ENDED, **detail, **evidence)
+
+    def _on_freed(self, memory: int) -> None:
+        if self._checked or memory >= MUCH_MEMORY:  # A run may make a condition true.
+            self.check_at = 0.0
 
     def _advance(self, key: str, run_key: str, phase: Phase, **detail: object) -> None:
         """Record the next phase of one of our runs, unless its task is purged."""
@@ -544,5 +578,12 @@ def _steady(size: int, before: int) -> int:
     return before if is_near else size // SIZE_STEP * SIZE_STEP
 
 
-def _deserves_more_memory(record: Record, end: Ended) -> bool:
-    return end.cause == OUT_OF_MEMORY and record.may_move_for_memory()
+def _deserves_more_memory(record: Record, run: Run, end: Ended) -> bool:
+    may_repeat = not (run.is_direct or end.connected) and record.may_move_for_memory()
+    return end.cause == OUT_OF_MEMORY and may_repeat
+
+
+def _cut_off(end: Ended, why: str) -> RunDecision:
+    """Return the verdict on a direct run that has failed; `why` has stopped it."""
+    cause = "its node stopped" if why == HANDED_BACK else why
+    return RunDecision(cause=cause and cause + HALF_WRITTEN, exit=end.exit or 1)

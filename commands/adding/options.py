@@ -22,6 +22,8 @@ from conditions import ConditionKind
 from node.config.node_settings import read_resources
 from records.needs import NO_NEEDS, Needs, StartTime
 
+NOT_DIRECT = "--results --no-results --no-send --everywhere --race --home".split()
+
 
 class Options:
     """The options of a call, and the words that follow them."""
@@ -61,12 +63,23 @@ class Options:
                     ". To run each line or value, type: leoronic_map 'bash -c {}'"
                 )
             raise call.usage_error(problem)
-        if "-i" in self and "-n" in self:
-            raise UsageError("-i sends standard input and -n does not. Give only one")
+        self._check_conflicts()
         for option, word in dict(self._given).items():
             if not option.field:  # `needs` checks the others.
                 option_parser.value_of(option, word)
         self.name = fields.checked_name("--name", self.get("--name"))
+
+    def _check_conflicts(self) -> None:
+        if "-i" in self and "-n" in self:
+            raise UsageError("-i sends standard input and -n does not. Give only one")
+        others = [option for option in NOT_DIRECT if option in self]
+        if self.get("--programs", "mine") != "mine":
+            others.append("--programs " + self.get("--programs"))
+        if others and "--direct" in self:
+            raise UsageError(
+                f"--direct runs in this very directory, so it does not work with "
+                f"{others[0]}. Give only one"
+            )
 
     def __contains__(self, option: str) -> bool:
         return option in self._last

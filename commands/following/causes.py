@@ -5,33 +5,43 @@ from __future__ import annotations
 import os
 import re
 import shlex
-from typing import TYPE_CHECKING, Iterator, Sequence
+from typing import TYPE_CHECKING, Sequence
 
 from cluster.scheduling.jobs.halting import is_halted
-from cluster.scheduling.jobs.verdicts import ANY_VIEW, ELSEWHERE
+from cluster.scheduling.jobs.verdicts import (
+    ANY_VIEW,
+    COPY_AT_HOME,
+    ELSEWHERE,
+    INDIRECT,
+    why_unchecked,
+)
+from cluster.scheduling.rules.eligibility import HARDWARE
+from cluster.scheduling.rules.pairing import Pairing
+from cluster.scheduling.rules.way_choice import UNLISTED
+from cluster.scheduling.rules.way_rules import barred_from_direct, why_home_only
 from commands.following import reasons
 from commands.following.lookup import title
 from commands.following.task_list import TaskList
 from commands.port.call import Call
 from commands.port.terms import SHELL_TERMS, Terms
-from commands.port.wording import counted, lacking, listed
+from commands.port.wording import counted, listed
 from leoronic.shared.credentials import has_known_name
 from records.ended import CauseKind, classify
 from records.record import Evidence, Record, State, evidence_in
 from records.submitter import Submitter
-from records.ways import way_of
+from records.ways import Way, asks_for_nodes_programs, way_of
 
 if TYPE_CHECKING:
     from cluster.core import Core
-    from cluster.scheduling.jobs.verdicts import Finding, Findings
+    from cluster.scheduling.jobs.findings import Finding, Findings
 
 CAUSES_SHOWN = 10  # then the rest are only counted
 MACHINES_SHOWN = 4
+SIDE_BY_SIDE_ADVICE = "Its tasks take turns; to run them side by side, add: --direct"
 _VARYING = re.compile(r"\d+|\b[0-9a-f]{8,}\b")  # numbers, pids and workspaces' names
 # A record has only this text. A path in the task's directory is relative.
 _WITHHELD = re.compile(r"it reads (.*), which is private", re.DOTALL)
 _UNSENT = re.compile(r"it needs (.*), which was not sent", re.DOTALL)
-_LIMIT = re.compile(r"it runs the set-id program [^,]*|.* (?:in a view|view cannot do)")
 _CHANGED = re.compile(r"it changes (.*), which is outside the directory", re.DOTALL)
 
 
@@ -110,7 +120,7 @@ def describe(core: Core, group: list[Record], count: int = 1) -> str:
         text = f"{tasks} {reasons.failure(first, where)}"
     elif count > 1:
         text = f"{counted(count)} ended like this one: {text}"
-    advice = next_step(core, group)
+    advice = next_step(core, group) or _unchecked(core, first)
     return f"{text.rstrip('.')}. {advice}" if advice else text
 
 
@@ -121,43 +131,68 @@ def next_step(core: Core, group: Sequence[Record]) -> str:
     submitter = record.needs.submitter
     if record.state is not State.FAILED or submitter is None:
         return ""
-    advice = _advice_for_void(evidence_in(detail), submitter)
+    advice = _advice_for_void(evidence_in(detail), submitter, "connected" in detail)
     if advice:
         return advice
-    findings = core.scheduler.verdicts.findings(record)
     if _has_no_machine(record):
-        if findings is not None and ELSEWHERE in findings.avoided:
-            advice = f"Drop the options that rule out {record.adder}"
-            return advice + sending_advice(core, record, SHELL_TERMS)
-        if submitter.needs_view:
-            return _advice_without_view(submitter)
-        return "Install what is missing, or allow more machines"
+        return _advice_without_machine(core, record)
+    is_chosen = asks_for_nodes_programs(record.needs, submitter)
+    unchecked = "" if is_chosen else _unchecked(core, record)
     if classify(reasons.cause(record)) is CauseKind.TIMED_OUT:
-        return "Allow more with --timeout"
-    is_unchecked = findings is None or not findings.has_own_failure
-    if is_unchecked and all(reasons.evidence(each).sign for each in group):
-        remedy = "To use only its programs: --programs mine"
-        if way_of(detail).has_callers_programs:
-            remedy = f"To run it there: --on {record.adder}"
-        return (
-            f"The cause may be {detail['sign']}, and {record.adder} could not check "
-            f"that. {remedy}"
-        )
-    return ""
+        return "Allow more with --timeout" + (unchecked and f". {unchecked}")
+    return unchecked
 
 
-def _advice_for_void(evidence: Evidence, submitter: Submitter) -> str:
-    if evidence.lack:
-        return (
-            "Install it there, or drop --retries 0 so that another machine takes over"
-        )
+def _unchecked(core: Core, record: Record) -> str:
+    """Say why a failure on another machine was not tried at home, or return ""."""
+    detail = reasons.detail(record)
+    submitter = record.needs.submitter
+    if submitter is None or submitter.is_pool or record.state is not State.FAILED:
+        return ""
+    is_local = way_of(detail) is Way.LOCAL or detail.get("node") in (None, record.adder)
+    if is_local or "void" in detail:
+        return ""
+    why = why_unchecked(
+        record.needs, submitter, "connected" in detail, "wrote" in detail
+    )
+    findings = core.scheduler.verdicts.findings(record)
+    if "sign" in detail and not (findings and findings.confirmed):
+        why = "that could not take it"
+    return why and f"It was not checked on {record.adder}, since {why}"
+
+
+def _advice_without_machine(core: Core, record: Record) -> str:
+    scheduler = core.scheduler
+    pairings = [
+        Pairing(scheduler, w, record, core.now) for w in scheduler.workers.values()
+    ]
+    if any(
+        p.is_at_home and not p.passes(HARDWARE) and why_home_only(p) for p in pairings
+    ):
+        advice = f"Drop the options that rule out {record.adder}"
+        return advice + sending_advice(core, record, SHELL_TERMS)
+    if reasons.left_out(core, record):
+        return "To use the other machines' own programs, add: --programs any"
+    if UNLISTED in record.given_up:
+        return "Use a smaller directory, or send only some files: --no-send --send PATH"
+    if any(p.is_at_home and barred_from_direct(p) for p in pairings):
+        return ""
+    return "Install what is missing, or allow more machines"
+
+
+def _advice_for_void(
+    evidence: Evidence, submitter: Submitter, has_connected: bool
+) -> str:
+    if not evidence.void:
+        return ""
+    if has_connected:
+        again = "Check what it has sent. To run it on this machine, add: --direct"
+        return again + _advice_to_send(evidence.void, SHELL_TERMS)
     if classify(evidence.void) is CauseKind.TOO_OLD:
         return f"Use a newer machine, or {reasons.FOR_OLD_PROCESSORS}"
-    if evidence.void and not submitter.may_repeat:
+    if not submitter.may_repeat and not submitter.direct:
         again = "Drop --retries 0, so that it can run again with what it lacked"
         return again + _advice_to_send(evidence.void, SHELL_TERMS)
-    if submitter.needs_view and _LIMIT.fullmatch(evidence.void):
-        return _advice_without_view(submitter)
     return ""
 
 
@@ -175,18 +210,15 @@ def _advice_to_send(void: str, terms: Terms) -> str:
     return f". {_remedy_for_move(void, terms)}" if _WITHHELD.fullmatch(void) else ""
 
 
-def _advice_without_view(submitter: Submitter) -> str:
-    remedy = "Send the whole directory with --send ."
-    if submitter.above:
-        remedy = "Run it from a directory that contains all its files"
-    return f"{remedy}, or do without them by adding: --programs node"
-
-
 def _has_no_machine(record: Record) -> bool:
     return classify(record.given_up) is CauseKind.NO_MACHINE
 
 
-def _moved(blame: str, finding: Finding, home: str, terms: Terms) -> str:
+def _moved(blame: str, finding: Finding, home: str, terms: Terms, is_map: bool) -> str:
+    if blame in (INDIRECT, COPY_AT_HOME):
+        text = f"the job ran directly on {home}: {finding.void}"
+        remedy = _remedy_for_move(finding.void, terms)
+        return f"{text}. {remedy or SIDE_BY_SIDE_ADVICE}" if is_map else text
     if blame == ANY_VIEW:
         return f"the job ran on copies of your files: {finding.void}"
     if classify(finding.void) is CauseKind.TOO_OLD:
@@ -227,41 +259,33 @@ class Avoidances:
 
     def __init__(self, call: Call) -> None:
         self._call = call
-        self._jobs: dict[Findings, str] = {}  # each with the name of its submitter
+        self._jobs: dict[Findings, Record] = {}  # each with one of its tasks
         self._stranded: set[Findings] = set()  # jobs that had nowhere to move to
 
     def note(self, record: Record) -> None:
         """Take in a finished task."""
         findings = self._call.core.scheduler.verdicts.findings(record)
         if findings is not None:
-            self._jobs[findings] = record.adder
+            self._jobs[findings] = record
             if _has_no_machine(record):
                 self._stranded.add(findings)
 
     def report(self) -> None:
-        """Print one line about the missing programs, and one for each checked cause."""
-        lacks: dict[str, list[str]] = {}
-        checked: dict[str, None] = {}
-        for findings, home in self._jobs.items():
-            if findings in self._stranded:  # Its failure names the machines and causes.
-                continue
-            for blame, finding in findings.avoided.items():
-                names = sorted(self._machines(blame, finding))
-                if finding.lack:
-                    known = lacks.get(finding.lack, [])
-                    lacks[finding.lack] = sorted({*known, *names})
-                elif finding.void:
-                    checked[_moved(blame, finding, home, self._call.terms)] = None
-                else:
-                    where = f"{listed(names, MACHINES_SHOWN)} ({finding.sign})"
-                    text = f"the job works on {home} but fails on {where}"
-                    checked[f"{text}, so it was moved: {finding.cause}"] = None
-        if lacks:
-            self._call.err(f"{lacking(lacks)}, so the job was moved to other machines")
-        for text in list(checked)[:CAUSES_SHOWN]:
+        """Print one line for each cause."""
+        texts = [
+            self._text(blame, finding, record)
+            for findings, record in self._jobs.items()
+            if findings not in self._stranded  # Its failure names the causes.
+            for blame, finding in findings.avoided.items()
+        ]
+        for text in list(dict.fromkeys(texts))[:CAUSES_SHOWN]:
             self._call.err(text)
 
-    def _machines(self, blame: str, finding: Finding) -> Iterator[str]:
-        workers = self._call.core.scheduler.workers.values()
-        names = [w.name for w in workers if blame in (w.lasting_id, w.system)]
-        yield from names or [finding.node]
+    def _text(self, blame: str, finding: Finding, record: Record) -> str:
+        home = record.adder
+        if finding.lack:
+            return f"{finding.node} lacks {finding.lack}, so it got no more of the job"
+        if finding.void:
+            return _moved(blame, finding, home, self._call.terms, bool(record.value))
+        text = f"tasks that failed on {finding.node} succeeded on {home}"
+        return f"{text}, so it got no more of the job: {finding.cause}"

@@ -1,4 +1,4 @@
-"""Telling the user of a wait that a machine gets few tasks, because they fail there."""
+"""Telling the user of a wait that a machine gets few of its tasks, or none."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Iterator, Sequence
 from cluster.scheduling.jobs.streaks import DOUBT_S
 from cluster.scheduling.rules.eligibility import FAILING
 from cluster.scheduling.rules.pairing import Pairing
+from commands.following import reasons
+from commands.port.wording import listed
 from records.record import Record
 
 if TYPE_CHECKING:
@@ -22,6 +24,7 @@ class HeldMachines:
         self._core = core
         self._since: dict[str, float] = {}
         self._reported: set[str] = set()
+        self._began_at = core.now
 
     def news(self, waiting: Sequence[Record]) -> Iterator[str]:
         """Yield one message for each machine, given a sample of the waiting tasks."""
@@ -40,3 +43,24 @@ class HeldMachines:
                     f"{name} gets only one task every {DOUBT_S:.0f} s, because all its "
                     "recent runs failed. See: leoronic_get_queue failed"
                 )
+        if now - self._began_at >= LASTING_S:  # A shorter job would gain nothing.
+            yield from self._left_out(waiting)
+
+    def _left_out(self, waiting: Sequence[Record]) -> Iterator[str]:
+        for record in waiting:
+            if record.group_shape and not reasons.unequipped(self._core, record):
+                names = {worker.name for worker in reasons.left_out(self._core, record)}
+                if names - self._reported:
+                    self._reported |= names
+                    yield left_out_message(
+                        sorted(names), record.label.name or record.shown
+                    )
+
+
+def left_out_message(names: Sequence[str], job: str) -> str:
+    """Say that some machines cannot use the caller's programs, and what to type."""
+    return (
+        f"the job leaves out {listed(names, 3)}, where your programs cannot run. To "
+        f"use those installed there, add --programs any, or type: "
+        f"leoronic_release {job}"
+    )

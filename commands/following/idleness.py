@@ -223,7 +223,9 @@ def _exclusion(core: Core, pairing: Pairing) -> IdleReason | None:
 def _objection(core: Core, pairing: Pairing, rule: Rule) -> IdleReason:
     text = reasons.shown_objection(core, rule.explain(pairing)[0])
     submitter = pairing.needs.submitter or Submitter()
-    if rule is eligibility.UNSEEN_FILES and not submitter.home_only:
+    if rule is eligibility.OTHER_PROGRAMS:
+        return IdleReason("could not use your programs", "lacks your programs")
+    if rule is eligibility.UNSEEN_FILES:
         return IdleReason(f"lacks your files ({text})", "lacks your files")
     if rule is eligibility.CONDITIONS and not submitter.is_pool:
         return IdleReason(f"was ruled out ({text})", "ruled out")

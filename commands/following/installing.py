@@ -1,10 +1,15 @@
-"""What to install on a machine of another architecture, so that it can take a task."""
+"""What to install on a machine, so that it can take a task with its own programs."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Iterator
 
-from cluster.scheduling.rules.eligibility import CONDITIONS, finding_against, unmet
+from cluster.scheduling.rules.eligibility import (
+    CONDITIONS,
+    HOME_ONLY,
+    OTHER_PROGRAMS,
+    unmet,
+)
 from cluster.scheduling.rules.pairing import Pairing
 from commands.port.wording import listed
 from records.record import Record
@@ -18,12 +23,9 @@ LINES_MAX = 2
 
 def advice(core: Core, record: Record) -> Iterator[str]:
     """Yield a line for the machines that lack the same programs."""
-    submitter = record.needs.submitter
-    if submitter is None:
-        return
     machines: dict[str, list[str]] = {}
     for worker in core.scheduler.workers.values():
-        if worker.is_permanent and not submitter.has_architecture(worker.architecture):
+        if worker.is_permanent:
             programs = _missing(Pairing(core.scheduler, worker, record, core.now))
             if programs:
                 machines.setdefault(listed(programs), []).append(worker.name)
@@ -34,12 +36,8 @@ def advice(core: Core, record: Record) -> Iterator[str]:
 def _missing(pairing: Pairing) -> list[str]:
     """Return the programs that a machine lacks, or none if they would not suffice."""
     requirements = list(map(split_requirement, unmet(pairing)))
-    if CONDITIONS.forbids(pairing) or any(kind != PROGRAM for kind, _ in requirements):
+    if not pairing.passes((CONDITIONS, HOME_ONLY, OTHER_PROGRAMS)) or any(
+        kind != PROGRAM for kind, _ in requirements
+    ):
         return []
-    names = [name for _, name in requirements]
-    finding = finding_against(pairing)
-    if finding is None:
-        return names
-    # A run's other lacks are phrases, such as "the locale de_DE.UTF-8".
-    is_program = finding.lack and " " not in finding.lack
-    return list(dict.fromkeys([*names, finding.lack])) if is_program else []
+    return [name for _, name in requirements]

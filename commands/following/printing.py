@@ -16,9 +16,8 @@ and noted for gaps.py to report.
 from __future__ import annotations
 
 from hashlib import sha256
-from typing import TYPE_CHECKING, Callable, Sequence, Tuple
+from typing import TYPE_CHECKING, Sequence, Tuple
 
-from cluster.scheduling.jobs.verdicts import QUICK_S
 from cluster.working.rival_runs import unwanted
 from commands.following import gaps, lost_outputs, tagging
 from commands.following.gaps import OutputUnavailable
@@ -55,7 +54,7 @@ Streams = Sequence[Tuple[str, str]]
 STDOUT: Streams = (("out", "O"),)
 STDERR_AS_DATA: Streams = (("err", "O"),)
 BOTH: Streams = (("out", "O"), ("err", "R"))
-OnStderr = Callable[[bytes], None]  # is shown each piece that is printed
+QUICK_S = 10.0  # a program that does not suit a machine fails sooner than this
 
 # A running task is asked for new output at intervals that double between these two.
 POLL_FIRST_S = 0.1
@@ -130,7 +129,6 @@ class OutputPrinter:
         call: Call,
         record: Record,
         streams: Streams,
-        on_stderr: OnStderr | None = None,
         from_first_attempt: bool = False,
     ) -> None:
         self.is_caught_up = False  # everything printed so far has been passed on
@@ -145,7 +143,6 @@ class OutputPrinter:
         self._call = call
         self._streams = streams
         self.may_remake = streams == BOTH  # Only `run` and `map` print both.
-        self._on_stderr = on_stderr
         self._tag = tagging.tag_of(record) if call.tags_lines else b""
         # The first attempt whose output is still to be printed.
         self._attempt = 1 if from_first_attempt else _attempt_of(record.telling_run())
@@ -299,8 +296,6 @@ class OutputPrinter:
                 self.is_caught_up = False
                 continue
             self._call.raw(tagging.tagged(new, self._tag, progress.is_mid_line), kind)
-            if new and which == "err" and self._on_stderr is not None:
-                self._on_stderr(new)
             has_printed |= bool(data)
             self.is_caught_up &= is_all_read
         return has_printed

@@ -121,6 +121,8 @@ class Progress:
             why = reasons.unequipped(core, record) or reasons.too_large(core, record)
             if why:
                 self._has_explained = True
+                remedy = reasons.release_advice(core, record)
+                why += remedy and f". To go on, {remedy}"
                 why += sending_advice(core, record, self._call.terms)
                 self._call.err(f"{title(record)} waits for another machine. {why}")
                 return

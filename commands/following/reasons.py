@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Iterator
 
 from cluster.disk_waits import obstacle_of
 from cluster.scheduling.jobs.halting import is_halted
-from cluster.scheduling.jobs.verdicts import ELSEWHERE
 from cluster.scheduling.rules.eligibility import (
     CONDITIONS,
     FAVOUR,
     FIT,
     HARDWARE,
     HISTORY,
+    HOME_ONLY,
     OPEN,
     OTHER_PROGRAMS,
     PACING,
@@ -38,7 +38,6 @@ from commands.following.lookup import title
 from commands.machines.nodes import node_state
 from commands.port.call import Call
 from commands.port.wording import amount, counted, listed
-from commands.software.standard_tools import is_standard
 from conditions import Condition, ConditionKind
 from records.compat import NamedTuple
 from records.ended import HALTED, OUTRUN, CauseKind, classify, is_repairable
@@ -204,7 +203,7 @@ def repeats(record: Record, is_plain: bool) -> Iterator[str]:
             elif record.state is State.FAILED and not record.upheld:
                 outcome = f"was checked on {record.adder}, where it failed too"
             what = run.detail.get("cause") or f"exit {run.detail.get('exit')}"
-            yield f"a failure on {node} ({run.detail['sign']}) {outcome}: {what}"
+            yield f"a failure on {node} {outcome}: {what}"
     voids = (run.evidence.void for run in record.runs.values())
     if CauseKind.TOO_OLD in map(classify, voids):
         yield "to use that machine, " + FOR_OLD_PROCESSORS
@@ -234,7 +233,11 @@ def races(record: Record) -> Iterator[str]:
 def _way(core: Core, record: Record, is_plain: bool) -> Iterator[str]:
     """Say in which way a task runs or ran, and why not a better one if that holds."""
     run = record.runs.get(record.telling_run() or "")
-    if run is None or not detail(record) or not record.needs.file(DIRECTORY_NAME):
+    if (
+        run is None
+        or not detail(record)
+        or not (run.is_direct or record.needs.file(DIRECTORY_NAME))
+    ):
         return
     way = way_of(run.detail)
     workers = (w for w in core.scheduler.workers.values() if w.writer == run.worker)
@@ -242,24 +245,10 @@ def _way(core: Core, record: Record, is_plain: bool) -> Iterator[str]:
     why = next((choice.why for choice in choices if choice.way is way), "")
     verb = "runs" if record.state is State.RUNNING else "ran"
     is_at_home = run.detail.get("node") == record.adder
-    if not (is_plain and is_at_home):
+    if run.is_direct or not (is_plain and is_at_home):
         yield (f"it {verb} {way.plainly}" if is_plain else f"in {way.shown}") + (
             why and f", because {why}"
         )
-    if notable_build(record):
-        yield other_build([run.detail.get("node", "")], notable_build(record))
-
-
-def notable_build(record: Record) -> str:
-    """Return a program whose other build may have changed a task's result, or ""."""
-    program = detail(record).get("build", "")
-    return "" if is_standard(program) else program
-
-
-def other_build(nodes: list[str], program: str) -> str:
-    """Say that some machines have run a job with another build of a program."""
-    use = "use their" if nodes[1:] else "uses its"
-    return f"{listed(nodes, 3)} {use} own {program}, which differs from yours"
 
 
 def detail(record: Record) -> Detail:
@@ -411,6 +400,9 @@ def _cluster_checks(core: Core, record: Record) -> Iterator[Requirement]:
     for condition in record.needs.conditions:
         check = _condition_check(core, record, condition)
         yield check._replace(is_about_tasks=not condition.kind.is_worker)
+    if record.lost_direct_runs() and core.scheduler.caller_of(record) is None:
+        text = f"it was running directly on {record.adder}, and waits for that machine"
+        yield Requirement("its run", False, text, is_about_tasks=True)
     obstacle = obstacle_of(core, record)
     if obstacle:
         yield Requirement("your disks", False, obstacle, is_about_tasks=True)
@@ -425,23 +417,41 @@ def _cluster_checks(core: Core, record: Record) -> Iterator[Requirement]:
     missing_software = unequipped(core, record)
     if missing_software:
         restrictions = core.scheduler.verdicts.restrictions(record)
-        needs_caller = restrictions.has_missed or ELSEWHERE in restrictions.avoided
         pairings = [_pairing(core, w, record) for w in core.scheduler.workers.values()]
-        needs_caller |= any(map(UNSEEN_FILES.forbids, pairings))
+        is_tied = any(not each.passes((HOME_ONLY, UNSEEN_FILES)) for each in pairings)
+        needs_caller = is_tied or restrictions.has_missed
         subject = CALLER if needs_caller else "programs"
-        remedy = ""
-        if any(each.first_against(FIT) is OTHER_PROGRAMS for each in pairings):
-            name = record.label.name or record.shown
-            remedy = (
-                f"use the other machines' own programs with: leoronic_release {name}"
-            )
-        yield Requirement(subject, False, missing_software, remedy)
+        yield Requirement(
+            subject, False, missing_software, release_advice(core, record)
+        )
+
+
+def left_out(core: Core, record: Record) -> list[Worker]:
+    """Return the machines that would take a task if it could use their programs."""
+    submitter = record.needs.submitter
+    if submitter is None or submitter.is_pool:
+        return []
+    others = [rule for rule in FIT if rule is not OTHER_PROGRAMS]
+    pairings = (_pairing(core, w, record) for w in core.scheduler.workers.values())
+    return [
+        pairing.worker
+        for pairing in pairings
+        if pairing.worker.is_open and OTHER_PROGRAMS.forbids(pairing)
+        if pairing.passes(others)
+    ]
+
+
+def release_advice(core: Core, record: Record) -> str:
+    """Say how other machines could take a task with their own programs, or ""."""
+    name = record.label.name or record.shown
+    advice = f"use the other machines' own programs with: leoronic_release {name}"
+    return advice if left_out(core, record) else ""
 
 
 def unequipped(core: Core, record: Record) -> str:
     """Say why none of the nodes that take tasks has a task's software, or return ""."""
     submitter = record.needs.submitter
-    if submitter is None or core.scheduler.verdicts.restrictions(record).check:
+    if submitter is None or core.scheduler.verdicts.restrictions(record).is_checked:
         return ""
     machines: dict[str, list[str]] = {}  # by what the rules say about them
     home = f"{record.adder}, where it was added, is not connected"

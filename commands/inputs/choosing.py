@@ -34,7 +34,6 @@ from commands.port.remote_work import Json, SiteUnreachable, WorkSite
 from commands.port.wording import quoted
 from commands.software.survey import Shell
 from leoronic.shared.file_choice import Omission, Reason
-from leoronic.shared.file_status import is_touched_since
 from leoronic.shared.tree import Outside, Tree, view_root
 from node.software.probing import find_program
 from node.workspace.snapshot import Inputs
@@ -207,13 +206,12 @@ def plan_for(
     return plan
 
 
-def existing_paths(site: WorkSite, request: Json) -> Json:
-    """A remote function: map the paths that exist in a directory to their plain form.
+def plain_paths(site: WorkSite, request: Json) -> Json:
+    """A remote function: map the paths that exist to their form without links.
 
-    If a time is given, only what has not changed since then counts. Otherwise those
-    outside the directory count too, and become absolute.
+    Those outside the directory become absolute.
     """
-    directory, paths, since = request
+    directory, paths = request
     existing = {}
     with suppress(OSError):
         tree = Tree(directory, site.is_protected)
@@ -222,11 +220,9 @@ def existing_paths(site: WorkSite, request: Json) -> Json:
                 location = tree.locate(path)
             except Outside:
                 full = os.path.join(tree.top, path)
-                if since is None and "\0" not in full and os.path.exists(full):
+                if "\0" not in full and os.path.exists(full):
                     existing[path] = os.path.realpath(full)
-                continue
-            status = location.status
-            if status is not None and location.path:
-                if not (since and is_touched_since(status, int(since * 1e9))):
+            else:
+                if location.status is not None and location.path:
                     existing[path] = location.path
     return existing

@@ -6,11 +6,9 @@ place of a dummy.
 
 from __future__ import annotations
 
-import os
 import time
 from typing import Mapping
 
-from commands.inputs import outside_paths
 from commands.inputs.job_disks import disks_of_job
 from commands.inputs.nested_calls import inherited
 from commands.port.remote_work import Json, WorkSite
@@ -36,7 +34,7 @@ def with_index(
     parent = site.parent_at(root) if root else None
     survey = survey._replace(submitter=survey.submitter._replace(site=site.site))
     if parent is not None:
-        survey = inherited(survey, site, parent)
+        survey = inherited(survey, parent, root, environ.get("PATH", ""))
         claims = claims._replace(outer=parent.outer)
     index = make_index(tree, claims, environ, site.state)
     can_be_mounted = as_task_sees(tree.top) != "/" and (parent is not None or not root)
@@ -61,8 +59,3 @@ def changed_since_fetched(site: WorkSite, jobs: Json) -> Json:
     """A remote function: return the files that differ from what some jobs fetched."""
     notes = FetchNotes(site.state)
     return {job: notes.changed(job) for job in jobs}
-
-
-def project_above(site: WorkSite, directory: Json) -> Json:
-    """A remote function: return the top of the project around a directory, or ''."""
-    return outside_paths.project_above(os.path.realpath(directory))

@@ -207,7 +207,7 @@ class FilePlan:
             self._outside.add_mention(Mention(path))
         self._outside.is_reading_line = False
         for mention in self._selector.listed_outside:
-            self._outside.add_mention(mention)
+            self._outside.add_mention(mention, is_listed=True)
         for path, text in code.texts.items():
             self._outside.add_code(path, text)
         for mention in _in_variables(code.variables, environ):

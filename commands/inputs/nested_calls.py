@@ -6,27 +6,27 @@ Their programs are the parent's too, so its caller is their submitter.
 
 from __future__ import annotations
 
-from commands.port.remote_work import WorkSite
+import os
+
 from commands.software.survey import Survey
-from node.software import profile
+from node.software import probing
 from node.view.directory_index import ParentTask
-from records.submitter import CATALOG_NAME, PROGRAM, split_requirement
+from records.submitter import PROGRAM, split_requirement
 
 
-def inherited(survey: Survey, site: WorkSite, parent: ParentTask) -> Survey:
-    """Return a survey of this node as that of the machine which a running task sees."""
-    names: set[str] = set()
-    files = [file for file in survey.files if file.name != CATALOG_NAME]
-    if parent.catalog is not None:
-        path = site.contents.path(parent.catalog.digest)
-        names.update(profile.read_catalog(path).names)
-        files.append(parent.catalog)
+def inherited(survey: Survey, parent: ParentTask, root: str, path: str) -> Survey:
+    """Return a survey of this node as that of the machine which a running task sees.
+
+    `root` leads into that task's view, and `path` is its PATH.
+    """
     texts = (*survey.submitter.required, *survey.absent)
     called = {
         text: name
         for text, (kind, name) in zip(texts, map(split_requirement, texts))
         if kind == PROGRAM and "/" not in name
     }
+    folders = [root + folder for folder in probing.path_folders({"PATH": path})]
+    names = {n for n in called.values() for f in folders if os.path.lexists(f"{f}/{n}")}
     submitter = survey.submitter._replace(
         node=parent.submitter.node,
         system=parent.submitter.system,
@@ -39,4 +39,4 @@ def inherited(survey: Survey, site: WorkSite, parent: ParentTask) -> Survey:
     )
     # The parent may have extended its PATH, so no absence is certain.
     absent = {text: False for text, name in called.items() if name not in names}
-    return survey._replace(submitter=submitter, files=files, absent=absent)
+    return survey._replace(submitter=submitter, absent=absent)

@@ -2,11 +2,11 @@
 
 Without a full view, such a path leads to the worker's files instead of the caller's,
 and nothing would notice that. So these paths decide where the tasks may run
-(cluster/scheduling/rules/fallbacks.py).
+(cluster/scheduling/rules/way_rules.py).
 
-Code is searched with regular expressions, not parsed. A false match usually only keeps
-some machines from the job. A match that counts as certain makes the job fail if no
-machine has views, so that takes more evidence.
+Code is searched with regular expressions, not parsed. A false match only keeps some
+machines from the job, or makes a machine without views run it directly. A match that
+counts as certain can make the add refuse the line, so that takes more evidence.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from contextlib import suppress
 from typing import Collection, Iterable, Mapping, Sequence
 
 from commands.bash.mentions import Extent, Mention
-from commands.software.catalog import is_inside
 from commands.software.code_variables import is_program, is_shell_code
+from commands.software.dependencies import is_inside
 from commands.software.searches import once_per_text
 from leoronic.shared.tree import Tree
 from node.contents import git_links
@@ -44,8 +44,12 @@ _COMMENT = re.compile(r"(?m)^[ \t]*(?:#(?!include)|//).*|\s#\s[^\n\"']{0,200}$")
 _REST = r"[^\s\"'`;|&<>(),:$%{}\\]{0,200}"
 # A path that starts in the parent directory: `../data/a.csv`, also in `-I../include`.
 _UP = re.compile(rf"(?:(?<![\w.])|(?<=\s-[A-Z]))\.\./{_REST}")
-# The parent directory with no name after it: `".."`, `$dir/..` or `os.pardir`.
-_BARE_UP = re.compile(r"""["']\.\.["']|/\.\.(?![\w./])|\bos\.pardir\b""")
+# The parent directory with no name after it: `".."`, `$dir/..`, `os.pardir`, or the
+# folder above that of a file, as in `Path(__file__).parent.parent`.
+_BARE_UP = re.compile(
+    r"""["']\.\.["']|/\.\.(?![\w./])|\bos\.pardir\b|\.parents\["""
+    r"|(?:\.parent|cwd\(\))\.parent\b|dirname\W{1,4}(?:os\.(?:path\.)?)?(?:dirname|getc?wd)"
+)
 # The parent of a path that a command prints: `$(dirname "$f")/../x`.
 _COMPUTED_UP = re.compile(r"""[)`]"?/\.\.(?![\w.])""")  # as in $(dirname "$f")/../x
 # The parent directory as a word of a shell script: `cd ..`, `top=..` or `-I..`.
@@ -160,20 +164,24 @@ class OutsidePaths:
         if home:
             home = requirement(SHARED_HOME, likeness.place_of(self._home) or "-", home)
         paths = tuple(self._paths)[:PATHS_MAX]
-        return submitter._replace(
-            above=self._above, needs_view=self._is_certain, home=home, paths=paths
-        )
+        return submitter._replace(above=self._above, home=home, paths=paths)
 
-    def add_mention(self, mention: Mention) -> None:
-        """Take in a word of the line, or a name in a list that it reads."""
+    @property
+    def needed_above(self) -> str:
+        """A path through .. that the tasks are sure to use, or ''."""
+        return self._above if self._is_certain else ""
+
+    def add_mention(self, mention: Mention, is_listed: bool = False) -> None:
+        """Take in a word of the line or of a variable, or a name in a list."""
         path = mention.path
         is_guess = mention.extent is Extent.GUESS
         if len(path) > PATH_CHARS_MAX or "\0" in path:
             return
         if path.startswith("~/") or (path == "~" and not is_guess):
             self._add_absolute(self._home + path[1:], "~")
-        elif path.startswith("/") and not is_inside(self._tree, path):
-            self._add_absolute(path, self._home)
+        elif path.startswith("/"):  # A copy gets its own paths, but not in a list.
+            if is_listed or not is_inside(self._tree, path):
+                self._add_absolute(path, self._home)
         elif ".." in path and _leads_up(path) and not self._is_certain:
             exists = self._exists_above(path)
             is_argument = mention.extent is Extent.WHOLE and path.startswith("../")
@@ -243,7 +251,12 @@ class OutsidePaths:
     def _add_absolute(self, given: str, home_as: str) -> None:
         path = os.path.normpath(given)
         if self._tree.top.startswith(path + " ") and not os.path.lexists(path):
-            return  # It is the directory's own path, cut off at a space.
+            if self.is_reading_line:
+                return  # It may be the directory's own path, cut off at a space.
+            path = self._tree.top
+        if is_inside(self._tree, path) and not _is_software(path):
+            self._add_above(path, is_certain=False)
+            return
         if (
             not self.is_reading_line
             and len(self.in_code) < IN_CODE_MAX

@@ -10,12 +10,12 @@ from commands.inputs.input_request import UNSENDABLE, ChosenInputs, InputPart
 from commands.port.wording import amount, counted, listed
 from leoronic.shared.file_choice import Omission, Reason
 from node.terminal import printable
-from node.view.places import is_nodes
 from records.ways import Way
 
 NAMES_SHOWN = 3
 _NEVER_SENT = (Reason.UNREADABLE, Reason.UNEXAMINED, Reason.SPECIAL)
 _WAYS = {
+    Way.DIRECT: "as a local bash would",
     Way.LOCAL: "with all your programs and files",
     Way.FULL: "which fetches your programs and files",
     Way.DIRECTORY: "with this directory and its own programs",
@@ -43,19 +43,7 @@ def as_seen(
         return reply
     is_whole = all(way.has_callers_programs for way in ways.values())
     withheld = [each for each in Reason if each.is_withheld and keeps_withheld]
-    seen = _only(reply, [*(_NEVER_SENT if is_whole else UNSENDABLE), *withheld])
-    return seen._replace(outside=as_in_a_view(reply).outside) if is_whole else seen
-
-
-def as_in_a_view(reply: ChosenInputs) -> ChosenInputs:
-    """Return a reply without the omissions that a view of the machine makes up for."""
-    outside = [path for path in reply.outside if is_nodes(path)]
-    return _only(reply, _NEVER_SENT)._replace(outside=outside)
-
-
-def without_sendable(reply: ChosenInputs) -> ChosenInputs:
-    """Return a reply without the omissions that any view makes up for."""
-    return _only(reply, UNSENDABLE)
+    return _only(reply, [*(_NEVER_SENT if is_whole else UNSENDABLE), *withheld])
 
 
 def _only(reply: ChosenInputs, reasons: Sequence[Reason]) -> ChosenInputs:
@@ -128,26 +116,11 @@ def copy_note(copies: CopyPlan) -> str:
     return ". Another ".join(clauses)
 
 
-def outside_warning(reply: ChosenInputs, here: str, machines: Sequence[str]) -> str:
-    """Return a line about paths outside that the tasks may write.
-
-    It concerns only these `machines`, or all if there are none.
-    """
-    where = f"on {listed(machines, NAMES_SHOWN)}, " if machines else ""
-    directories = ", ".join(reply.outside[:NAMES_SHOWN])
-    directories += " and elsewhere" if reply.outside[NAMES_SHOWN:] else ""
+def outside_warning(directories: Sequence[str]) -> str:
+    """Return a line about folders that every machine has for itself, such as /tmp."""
     return (
-        f"{where}anything written to {directories} stays on the machine that runs the "
-        f"task, and will not come back. Write into this directory, or add: --on {here}"
-    )
-
-
-def unguarded_warning(machines: Sequence[str]) -> str:
-    """Return a line about the workspaces that have no dummies."""
-    return (
-        f"on {listed(machines, NAMES_SHOWN)}, a task has only the files that are sent, "
-        "and may miss others without notice. Use a smaller directory of its own, or "
-        "name them with --send"
+        f"anything written to {listed(directories, NAMES_SHOWN)} stays on the machine "
+        "that runs the task. Write into this directory, or add: --direct"
     )
 
 

@@ -10,6 +10,7 @@ from commands.inputs import local_ties, slurm_scripts, unkept_status
 from commands.inputs.directory_listing import with_index
 from commands.inputs.file_plan import FilePlan
 from commands.inputs.input_request import UNLISTED, InputPart, InputRequest
+from commands.inputs.outside_paths import OutsidePaths
 from commands.inputs.outside_versions import note_versions
 from commands.port.remote_work import WorkSite
 from commands.software import code_variables
@@ -62,12 +63,12 @@ def survey_of(
     survey = _with_local_ties(survey, tree, request, code, environ)._replace(
         warnings=slurm_scripts.ignored_directives(request.commands[0], code.texts)
     )
-    submitter = survey.submitter._replace(lacks_neighbours=plan.is_lean)
     if UNLISTED not in given:  # Snakemake's jobs check their own paths.
         outside = plan.outside_paths(code, environ)
         outside.add_repositories(sent.union(f"{path}/" for path in large), environ)
-        submitter = outside.applied_to(submitter)
+        survey = _with_outside(survey, outside, plan, parts)
         claims = claims._replace(spelled=outside.in_code)
+    submitter = survey.submitter._replace(lacks_neighbours=plan.is_lean)
     if plan.may_use_unsent(has_other_code=bool(others)):
         texts = {**code.texts, "": " ".join([*request.commands, *large])}
         words = {word for path, text in texts.items() for word in _words_in(path, text)}
@@ -85,6 +86,19 @@ def survey_of(
         if stores:
             note_versions(site.state, survey.submitter.listed_us, plan.spellings)
     return survey
+
+
+def _with_outside(
+    survey: Survey, outside: OutsidePaths, plan: FilePlan, parts: Sequence[InputPart]
+) -> Survey:
+    omitted = (omission for part in parts for omission in part.omitted)
+    outputs = (each.path for each in omitted if each.reason is Reason.WRITTEN_OUTSIDE)
+    return survey._replace(
+        submitter=outside.applied_to(survey.submitter),
+        needed_above=outside.needed_above,
+        written_outside=plan.outside,
+        output_outside=next(outputs, ""),
+    )
 
 
 @once_per_text

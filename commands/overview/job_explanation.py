@@ -143,9 +143,6 @@ def notes_on(record: Record) -> Iterator[str]:
     """Yield what was unusual about the runs of a task."""
     yield from reasons.races(record)
     yield from reasons.repeats(record, is_plain=True)
-    program = reasons.notable_build(record)
-    if program:
-        yield reasons.other_build([reasons.detail(record).get("node", "")], program)
 
 
 async def _failed(call: Call, sample: list[Record], count: int) -> list[str]:

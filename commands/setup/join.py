@@ -23,9 +23,8 @@ from node.view import abilities
 USAGE = "leoronic_join [OPTION...] [USER@]HOST... [-- SSH_OPTION...]"
 VISIBLE_S = 20.0  # until this node lists one that has joined another
 POLL_S = 0.2
-FOR_OTHER_ARCHITECTURES = (
-    "  It takes the tasks whose programs it has, so install your jobs' programs there.",
-    "  To see which ones a waiting job needs: leoronic_why JOB",
+LEFT_OUT = (
+    "  So it gets only jobs with --programs any, and needs their programs installed."
 )
 
 
@@ -197,10 +196,12 @@ def _describe(
             why = "LEORONIC_VIEW is off on this machine"
         lines = [f"{node['name']}: {_power(report, rows)}; can use your programs"]
         if why:
-            lines = [lines[0].replace("; can ", "; cannot "), "  because " + why]
-        if its != ours:
-            lines += FOR_OTHER_ARCHITECTURES
-        elif why == node["no_view"] and host in advised:
+            lines = [
+                lines[0].replace("; can ", "; cannot "),
+                "  because " + why,
+                LEFT_OUT,
+            ]
+        if its == ours and why == node["no_view"] and host in advised:
             fix = join_fix.needed(report)[0]
             command = request.advice("leoronic_join", "--fix", host)
             lines += fixes.explain(fix, command)

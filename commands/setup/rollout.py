@@ -12,6 +12,7 @@ from typing import Iterator, Mapping
 from commands.port.errors import CommandError
 from commands.setup import client
 from node.errors import words
+from node.terminal import say
 from node.update import UpdateError, pulse
 from records.compat import NamedTuple
 
@@ -47,18 +48,30 @@ def roll_out(archive: bytes, return_s: float) -> Iterator[NodeOutcome]:
         if row["problem"]:
             yield NodeOutcome(row["name"], row["problem"], has_stopped=False)
     restarting = {row["ticket"]: row["name"] for row in nodes if not row["problem"]}
+    yield from _outcomes(restarting, addresses, int(config["LEORONIC_PORT"]), return_s)
+
+
+def _outcomes(
+    restarting: dict[str, str], addresses: Mapping[str, str], port: int, return_s: float
+) -> Iterator[NodeOutcome]:
+    """Wait for the nodes, whose names are given by their tickets."""
     deadline = time.monotonic() + return_s
+    awaited: set[str] = set()
     while restarting and time.monotonic() < deadline:
         time.sleep(POLL_S)
         answer_due = time.monotonic() + STATUS_S
         statuses = _statuses()
         deadline += max(0.0, time.monotonic() - answer_due)
         for row in statuses:
+            if "awaits" in row:
+                deadline = time.monotonic() + return_s
+                if row["awaits"] not in awaited:
+                    awaited.add(row["awaits"])
+                    say(f"waiting for {row['awaits']}, which runs directly")
             if row["ticket"] in restarting:
                 yield NodeOutcome(restarting.pop(row["ticket"]), row["problem"])
         for ticket, name in restarting.items():
             address = addresses.get(name)
-            port = int(config["LEORONIC_PORT"])
             if address and pulse.is_echoing(address, port, ticket):
                 deadline = time.monotonic() + return_s
     for name in restarting.values():

@@ -1,8 +1,8 @@
 """The programs that a command line calls. Pure: nothing is looked up here.
 
-This only saves work. A program that is missed here is noticed when the task calls it
-(node/software/missing_programs.py). So where a line may change how programs are found,
-the rest of it is left out, and where there is any doubt, a call is not *certain*.
+Only a task that may use another machine's programs is checked for these. Where a line
+may change how programs are found, the rest of it is left out, and where there is any
+doubt, a call is not *certain*.
 """
 
 from __future__ import annotations
@@ -13,7 +13,6 @@ from typing import Iterator, Mapping, Sequence
 from commands.bash import known_programs, syntax
 from commands.bash.scanner import escape
 from commands.bash.words import expand, is_known, literal
-from commands.software import code_variables
 
 BUILTINS = frozenset(
     ". : [ alias bg bind break builtin caller cd command compgen complete compopt "
@@ -39,7 +38,6 @@ class CalledPrograms:
     def __init__(self, command: str, variables: Mapping[str, str]) -> None:
         self.names: dict[str, bool] = {}  # a name or a path -> whether it is certain
         self.sourced: list[str] = []  # paths
-        self.in_code: list[str] = []  # paths in inline code, which may be programs
         self.probed: set[str] = set()  # the line works without these
         self.may_run_files = False  # it has a program whose name is a path or unknown
         lines = list(known_programs.lines_within(syntax.parse(command)))
@@ -102,9 +100,6 @@ class CalledPrograms:
         if words[0] in (".", "source"):
             self.sourced += filter(None, map(self._text_of, words[1:2]))
         is_shell = known_programs.program_of(words[0]) in known_programs.SHELLS
-        if not is_shell:  # A shell's code is read as a line.
-            code = known_programs.inline_code(words) or ""
-            self.in_code += code_variables.paths_in(code)
         is_login = is_shell and any(map(_LOGIN_OPTION.fullmatch, words[1:3]))
         self._is_redefined |= is_login or words[0] in _REDEFINING
 

@@ -41,16 +41,10 @@ _SET = re.compile(
 )
 _SHELL_START = re.compile(r"#!.{0,100}\b(?:ba|da|z|k)?sh\b")
 _COMMENT = re.compile(r"^[ \t]*#.*", re.MULTILINE)
-# A comment after code, and those of C. In a shell, /* is a pattern that no */ follows.
-_REMARK = re.compile(
-    r"""(?m)(?:\s#\s|^[ \t]{0,40}//|[;{}][ \t]{0,40}// )[^\n"']{0,200}$"""
-    r"|(?<![^\s;])/\*{1,80}\s(?s:.{0,2000}?)\s\*/"
-)
 _COMMAND = re.compile(
     r"(?m)(?:^|[;|&(`]|\b(?:do|then|else|exec) )[ \t@]{0,40}([\w.+-]+)"
 )
 _FILTER_SCRIPT = re.compile(r"(?:awk|\bsed)\s[^|;&]{0,200}?-f\s*([\w./+-]+)")
-_PATH = re.compile(r"(?<![\w./$})-])(~|\$HOME|\$\{HOME\})?((?:/[\w.+-]{1,100}){2,20})")
 
 
 class Code(NamedTuple):
@@ -58,16 +52,9 @@ class Code(NamedTuple):
 
     is_run: bool = False  # the command runs code from the caller's directory
     variables: Mapping[str, str] = {}  # each with a file that reads it
-    paths: Sequence[str] = ()  # absolute, or beginning with ~/
     commands: Sequence[str] = ()  # the words with which its shell commands begin
     texts: Mapping[str, str] = {}  # of the files that it may run, by path
     is_compiled: bool = False  # and not run; the texts have only what it includes
-
-
-def paths_in(code: str) -> list[str]:
-    """Return the absolute paths in some code, outside its comments."""
-    found = _PATH.findall(_REMARK.sub("", _COMMENT.sub("", code)))
-    return [(home and "~") + rest for home, rest in found]
 
 
 def _names(pattern: re.Pattern[str], text: str) -> list[str]:
@@ -141,7 +128,6 @@ class _Finds(NamedTuple):
 
     words: Sequence[str]
     variables: Sequence[str]
-    paths: Sequence[str]
     scripts: Sequence[str] = ()
     commands: Sequence[str] = ()
 
@@ -149,7 +135,7 @@ class _Finds(NamedTuple):
 @once_per_text
 def _finds_in(path: str, code: str) -> _Finds:
     words = tuple(set(re.findall(r"\w+", code)))
-    finds = _Finds(words, _read_by(path, code), paths_in(code))
+    finds = _Finds(words, _read_by(path, code))
     if not is_shell_code(path, code):
         return finds
     commands = _COMMAND.findall(_COMMENT.sub("", code))
@@ -186,7 +172,6 @@ def search(
         return [p for word in sorted(by_word.keys() & words) for p in by_word.pop(word)]
 
     readers: dict[str, str] = {}
-    paths: dict[str, None] = {}
     texts: dict[str, str] = {}
     scripts = _scripts_in(command)
     commands: list[str] = []
@@ -212,12 +197,9 @@ def search(
         for name in finds.variables:
             if len(readers) < NAMES_MAX:
                 readers.setdefault(name, path)
-        paths.update(dict.fromkeys(finds.paths))
         waiting.extendleft(mentioned_by(finds.words))
     texts = texts or _all_code(tree, nearby)
-    return Code(
-        True, readers, list(paths)[:NAMES_MAX], list(dict.fromkeys(commands)), texts
-    )
+    return Code(True, readers, list(dict.fromkeys(commands)), texts)
 
 
 def other_code(

@@ -9,7 +9,6 @@ import re
 from typing import Mapping
 
 from commands.software.secret_variables import Secrets, looks_secret
-from node.software.stubs import is_stub_folder
 from records.compat import NamedTuple
 
 LIMITS_AS_PRINTED = "leoronic__limits"  # by `ulimit -Ssn`; see leoronic_utilities
@@ -113,6 +112,3 @@ def _adapt_to_task(variables: dict[str, str], exported: Mapping[str, str]) -> No
     )
     if limits:  # The parent process of a task takes this out.
         variables["LEORONIC_LIMITS"] = " ".join(limits)
-    if "PATH" in variables:  # The caller may itself be a task.
-        folders = variables["PATH"].split(":")
-        variables["PATH"] = ":".join(f for f in folders if not is_stub_folder(f))

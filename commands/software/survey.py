@@ -1,7 +1,7 @@
 """Finding out what a call's tasks need of the caller's software.
 
 This is a part of the generator in choosing.py, so it runs in a thread on the caller's
-machine. It looks up what the line calls, and stores the caller's catalog and variables.
+machine. It looks up what the line calls, and stores the caller's variables.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ import re
 from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha256
+from itertools import islice
 from typing import Collection, Iterable, Mapping, Sequence, Tuple
 
 from commands.bash import known_programs
 from commands.port.remote_work import Json, WorkSite
-from commands.software import catalog
 from commands.software.called import BUILTINS, CalledPrograms
-from commands.software.code_variables import Code, is_program, paths_in
+from commands.software.code_variables import Code
+from commands.software.dependencies import MODULE_PATHS, dependencies_of, is_inside
 from commands.software.native_flags import builds_for_processor
-from commands.software.standard_tools import is_standard
 from leoronic.shared.tree import Outside, Tree
 from node.contents.content_store import ContentStore
 from node.contents.hashing import digest_of
@@ -33,7 +33,6 @@ from records.noted_disks import Disks
 from records.record import SMALL_BYTES
 from records.submitter import (
     ARCHITECTURE,
-    CATALOG_NAME,
     ENVIRONMENT,
     LOCALE,
     PATH,
@@ -79,11 +78,13 @@ class Survey(NamedTuple):
     """What the caller's machine has of all that a call needs."""
 
     submitter: Submitter  # without what the options and the other nodes decide
-    files: Sequence[File]  # the catalog and the variables
+    files: Sequence[File]  # the variables, and the index
     absent: Mapping[str, bool]  # requirements that it does not meet -> whether certain
     too_large: Sequence[str]  # variables that were left out
     is_listed: bool = False  # whether the index has the whole directory
-    environments: Sequence[str] = ()  # requirements: those that the line may use
+    needed_above: str = ""  # a path through .. that the tasks are sure to use
+    written_outside: Sequence[str] = ()  # folders outside, in which they may write
+    output_outside: str = ""  # a path outside to which they are sure to write
     locked: str = ""  # a file that is locked here, and that the tasks may lock too
     unkept_status: str = ""  # words that ask for what a file's copy lacks, as -atime
     warnings: Sequence[str] = ()  # about the code that it runs
@@ -123,7 +124,6 @@ class Surveyor:
         self._whole = whole
         self._given = given  # by --env
         self._environ = {**site.environ, **shell.variables, **given}
-        self._listed = catalog.list_programs(self._environ, tree)
         self._required: dict[str, None] = {}
         self._absent: dict[str, bool] = {}
         self._builds: dict[str, int] = {}
@@ -137,13 +137,9 @@ class Surveyor:
         """Look up what some lines and their code call. A dry run `stores` nothing."""
         for command in commands[:COMMANDS_MAX]:
             self._read(CalledPrograms(command, self._environ), "LC_" in command)
-        self._add_in_code(code)
-        in_code = (
-            set(code.commands).intersection(self._listed.catalog.names) - BUILTINS
-            if code.commands
-            else ()
-        )
-        for name in sorted(in_code, key=_commonness)[:BUILDS_MAX]:
+        in_code = sorted(set(code.commands) - BUILTINS, key=_commonness)
+        found = (name for name in in_code if probing.find_program(name, self._environ))
+        for name in islice((name for name in found if "/" not in name), BUILDS_MAX):
             self._add_build(name)
         builds = sorted(self._builds.items(), key=lambda each: _commonness(each[0]))
         loads_packages = self._runs_files or self._interprets or code.is_run
@@ -163,27 +159,16 @@ class Surveyor:
             serves_views=not self._calls_set_id,
             usage=self._usage(commands[0], code) if commands else "",
             is_tools_only=is_all_read and self._is_tools_only and not loads_packages,
-            calls_set_id=self._calls_set_id,
             features=processor_features(),
         )
         data, too_large = self._variables_data(referred)
-        contents = {CATALOG_NAME: self._listed.data, VARIABLES_NAME: data}
         store = self._site.contents
-        files = [
-            keep_profile(store, *each)
-            for each in contents.items()
-            if stores and each[1]
-        ]
-        used = [
-            *self._required,
-            *(self._listed.catalog.dependent if code.is_run else ()),
-        ]
-        environments = sorted({t for t in used if t.startswith((ENVIRONMENT, PATH))})
+        files = [keep_profile(store, VARIABLES_NAME, data)] if stores and data else []
         is_for_processor = not submitter.is_tools_only and any(
             builds_for_processor(command, self._tree.top, self._environ, code.variables)
             for command in commands[:COMMANDS_MAX]
         )
-        survey = Survey(submitter, files, self._absent, too_large, False, environments)
+        survey = Survey(submitter, files, self._absent, too_large)
         return survey._replace(is_for_processor=is_for_processor)
 
     # --- programs ---------------------------------------------------------------------
@@ -211,29 +196,12 @@ class Surveyor:
                 continue
             elif not name.startswith(("/", "~")):
                 self._add_sent(name)
-            elif INSTALLED in name or not catalog.is_inside(self._tree, name):
+            elif INSTALLED in name or not is_inside(self._tree, name):
                 self._add_installed(name, certainty)
             else:
                 self._add_sent(name)
         for path in called.sourced:
             self._add_environment(path, is_sourced=True)
-        self._add_mentioned(called.in_code)
-
-    def _add_in_code(self, code: Code) -> None:
-        """Most C sources are only compiled. A view notices if one does run sudo."""
-        is_known = self._calls_set_id
-        self._add_mentioned(code.paths)
-        if self._calls_set_id and not is_known:
-            self._calls_set_id = False
-            for path, text in code.texts.items():
-                if not path.endswith((".c", ".cc", ".cpp")):
-                    self._add_mentioned(paths_in(text))
-
-    def _add_mentioned(self, paths: Iterable[str]) -> None:
-        """Require those of some paths in code that are installed programs."""
-        for path in paths:
-            if not catalog.is_inside(self._tree, path) and is_program(path):
-                self._add_installed(path, None)
 
     def _add_named(self, name: str, certainty: bool | None, sets_locale: bool) -> None:
         if probing.is_function(name, self._environ):
@@ -244,7 +212,7 @@ class Surveyor:
             here = [os.path.join(self._tree.top, f) for f in folders if f[:1] != "/"]
             if probing.find_program(name, {"PATH": os.pathsep.join(here)}):
                 return  # It is a file of the directory, wherever the task runs.
-        needs = self._listed.needs_of(name)
+        needs = list(dependencies_of(name, self._environ, self._tree))
         needs = [
             text for text in needs if not (sets_locale and text.startswith(LOCALE))
         ]
@@ -303,7 +271,7 @@ class Surveyor:
         if is_whole and not is_sourced:
             return False
         self._required[requirement(ENVIRONMENT, os.path.normpath(top))] = None
-        if relative and catalog.is_inside(self._tree, relative) and not is_whole:
+        if relative and is_inside(self._tree, relative) and not is_whole:
             path = os.path.normpath(self._tree.relative(relative))
             if path not in (".", ".."):
                 self._links[path] = os.path.normpath(top)
@@ -326,7 +294,7 @@ class Surveyor:
         values = dict(self._shell.variables) if self._shell.sends_variables else {}
         too_large: list[str] = []
         while values:
-            paths = values.keys() & {*referred, *catalog.MODULE_PATHS}
+            paths = values.keys() & {*referred, *MODULE_PATHS}
             moved = {name: self._redirected(values[name]) for name in paths}
             moved = {name: text for name, text in moved.items() if text != values[name]}
             data = _encoded(tuple(values.items()), tuple(moved.items()))
@@ -340,7 +308,7 @@ class Surveyor:
         """Redirect the absolute paths inside the directory, like those of the line."""
         paths = value.split(os.pathsep)
         for index, path in enumerate(paths):
-            if path.startswith("/") and catalog.is_inside(self._tree, path):
+            if path.startswith("/") and is_inside(self._tree, path):
                 rest = self._tree.relative(path)
                 paths[index] = profile.WORKSPACE_MARK + (rest and "/" + rest)
         return os.pathsep.join(paths)
@@ -351,10 +319,10 @@ def _encoded(values: Pairs, redirected: Pairs) -> bytes:
     return profile.encode(profile.Variables(dict(values), dict(redirected)))
 
 
-def _commonness(name: str) -> tuple[bool, bool, bool, str]:
-    """Order programs so that a message names the one whose build matters most."""
+def _commonness(name: str) -> tuple[bool, bool, str]:
+    """Order programs so that those which take longest to fetch come first."""
     program = known_programs.program_of(name)
-    return is_standard(name), program in COMMON, program not in WITH_MODULES, name
+    return program in COMMON, program not in WITH_MODULES, name
 
 
 def _hash_of(variables: Mapping[str, str]) -> str:
@@ -368,10 +336,3 @@ def keep_profile(store: ContentStore, name: str, data: bytes) -> File:
     if digest not in store.held or not os.path.exists(store.path(digest)):
         store.keep([data], len(data))
     return File(name, digest, len(data), 0o600)
-
-
-def installed_programs(site: WorkSite, request: Json) -> Json:
-    """A remote function: return those of some names that are programs on a PATH."""
-    path, names = request
-    environ = {"PATH": path or site.environ["PATH"]}
-    return [name for name in names if probing.find_program(name, environ)]

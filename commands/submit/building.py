@@ -148,7 +148,7 @@ class Builder:
         submitter = self._model.needs.submitter
         if submitter is not None and await self._waits_for_path(template, home):
             self._hides_views = True
-        elif submitter is not None and submitter.serves_views and roots:
+        if submitter is not None and roots:
             self._templates.append(await template_of(self._call, self._values, ()))
         rows = self._values.rows
         is_whole = len(self.reply.indexes) == len(self._rows)
@@ -202,8 +202,8 @@ class Builder:
     def _commands(self, row: int) -> tuple[str, str]:
         """Return a row's command, and the same with its absolute paths as typed, or ''.
 
-        A view can run the latter, but a plain workspace needs the paths into the
-        caller's directory redirected.
+        A view or a direct run takes the latter, but a plain workspace needs the paths
+        into the caller's directory redirected.
         """
         values = self._values.rows[row]
         command = typed = fill(self._templates[0], row + 1, values)
@@ -244,7 +244,7 @@ class Builder:
         model = self._model.needs
         if self._hides_views and model.submitter is not None:
             # A view would hide what the line waits for.
-            submitter = model.submitter._replace(serves_views=False, needs_view=False)
+            submitter = model.submitter._replace(serves_views=False)
             model = model._replace(submitter=submitter)
         if self._row == self._start and len(reply.indexes) < len(self._rows):
             ways = machine_check.ways_of(self._call.core, model)
@@ -365,7 +365,7 @@ def with_ties_of_build(
 ) -> Submitter:
     """Keep a build on the caller's machine if it uses a part that no view shows."""
     only_compiles = submitter.lacks_neighbours
-    tie = "" if only_compiles else submitter.home_only
+    tie = "" if only_compiles and not submitter.direct else submitter.home_only
     if not tie and machine_check.can_take(machine_check.own_worker(call), needs):
         is_placed = needs.worker_conditions or asks_for_nodes_programs(needs, submitter)
         if only_compiles and compilers.writes_temporary_files(command, call.cwd):
@@ -376,7 +376,7 @@ def with_ties_of_build(
 
 
 def with_profile(needs: Needs, submitter: Submitter, survey: Survey) -> Needs:
-    """Return needs with a submitter, and with its catalog and variables as inputs."""
+    """Return needs with a submitter, and with its variables and index as inputs."""
     others = [file for file in needs.files if file.name not in PROFILE_NAMES]
     return needs._replace(files=(*others, *survey.files), submitter=submitter)
 

@@ -334,7 +334,7 @@ def _without_inputs(needs: Needs) -> Needs:
 
 def _ran_at_home(record: Record) -> bool:
     run = record.runs.get(record.telling_run() or "")
-    return run is not None and way_of(run.detail) is Way.LOCAL
+    return run is not None and way_of(run.detail) in (Way.LOCAL, Way.DIRECT)
 
 
 def _lasting(submitter: Submitter | None) -> Submitter:

@@ -10,28 +10,40 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Mapping, Sequence
 
 import conditions
-from cluster.scheduling.rules.fallbacks import unseen_files
 from cluster.scheduling.rules.pairing import Pairing
-from cluster.scheduling.rules.way_choice import choose_way, has_unguarded_view
-from commands.inputs import hints
+from cluster.scheduling.rules.way_choice import choose_way
+from cluster.scheduling.rules.way_rules import (
+    other_programs,
+    unseen_files,
+    why_home_only,
+)
 from commands.machines import live
 from commands.port.call import Call
-from commands.port.errors import NoSuchProgram
+from commands.port.errors import UsageError
 from commands.port.wording import lacking, listed, quoted
 from commands.software.survey import Survey
+from commands.submit import unknown_program
 from conditions import ConditionKind
 from node.links.services import Service
 from records.needs import Needs
 from records.node_properties import selects_untrusted
 from records.record import Record
 from records.submitter import (
+    ANY,
     COMPILER,
+    IN_TURN,
     MINE,
+    USUAL,
     Submitter,
     shown_requirement,
     shown_requirements,
 )
-from records.ways import Way, asks_for_nodes_programs
+from records.ways import (
+    Way,
+    asks_for_nodes_programs,
+    needs_callers_programs,
+    obstacle_to_direct,
+)
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -40,6 +52,9 @@ if TYPE_CHECKING:
 Answers = Mapping[str, Mapping[str, object]]  # by node id, then by requirement
 # A program may be installed while a task waits for one of these, or for other tasks.
 MAY_BRING_PROGRAMS = (ConditionKind.HAS_COMMAND, ConditionKind.HAS_FILE)
+
+
+ASKED_FOR = "it has --direct"  # see Submitter.home_only
 
 
 def is_for_one_machine(core: Core, needs: Needs) -> bool:
@@ -124,7 +139,11 @@ async def able_ways(call: Call, needs: Needs) -> dict[str, Way]:
     submitter = needs.submitter
     wanted = list(submitter.requirements) if submitter else []
     workers = [w for w in call.core.scheduler.workers.values() if w.name in ways]
-    others = (w for w in workers if not ways[w.name].has_callers_programs)
+    others = (
+        w
+        for w in workers
+        if submitter and not _has_callers_programs(w, needs, submitter)
+    )
     asked = [w for w in others if not all(map(w.meets.get, wanted))]
     answers = await _ask(call, asked, wanted)
     lacking = {w.name for w in asked if False in answers.get(w.node_id, {}).values()}
@@ -135,6 +154,8 @@ def _is_ruled_out(pairing: Pairing) -> bool:
     """The home directory has not been looked up yet, and is seldom shared."""
     remote_submitter = pairing.remote_submitter
     worker = pairing.worker
+    if other_programs(pairing) or (remote_submitter and why_home_only(pairing)):
+        return True
     if (
         remote_submitter
         and remote_submitter.home
@@ -148,6 +169,8 @@ def _is_ruled_out(pairing: Pairing) -> bool:
 def _has_callers_programs(worker: Worker, needs: Needs, submitter: Submitter) -> bool:
     if worker.lasting_id == submitter.node:
         return True
+    if worker.site == submitter.site and needs_callers_programs(needs, submitter):
+        return True
     return choose_way(
         worker, needs._replace(submitter=submitter)
     ).way.has_callers_programs
@@ -160,28 +183,18 @@ async def settle(
 
     Raises NoSuchProgram if the line is certain to call a program that is nowhere.
     """
-    if survey.unkept_status:
-        _warn_of_status(call, needs, survey.unkept_status)
     submitter = survey.submitter._replace(
         programs=wishes.programs,
         is_for_one_machine=wishes.is_for_one_machine,
         may_repeat=wishes.may_repeat,
+        direct=wishes.direct,
         reads_unkept_status=bool(survey.unkept_status),
     )
+    await unknown_program.refuse_functions(call, map(shown_requirement, survey.absent))
     workers = _permitted(call.core, needs, submitter)
-    if any(has_unguarded_view(each, submitter) for each in workers):
-        if not submitter.is_tools_only:  # `mv` copies where it cannot rename.
-            call.err(
-                "on this machine, a program in this task cannot rename your folders, "
-                "or move files out of the directory, except with mv. "
-                "See: leoronic_doctor"
-            )
     if submitter.is_for_one_machine:
-        others = [w for w in workers if not _has_callers_programs(w, needs, submitter)]
-        await _warn_of_environments(call, others, list(survey.environments))
-        return _with_needs_of_view(
-            needs, submitter._replace(required=(), builds=()), workers
-        )
+        submitter = submitter._replace(required=(), builds=())
+        return _with_right_way(needs, submitter, survey, workers)
     asked = [
         worker
         for worker in workers
@@ -190,7 +203,9 @@ async def settle(
     answers = await _ask(call, asked, [*submitter.required, *survey.absent])
     if survey.absent:
         sources = workers
-        if submitter.programs == MINE:  # What another machine has is of no use.
+        if (
+            submitter.programs == MINE or submitter.direct
+        ):  # What another machine has is of no use.
             sources = [each for each in workers if each.lasting_id == submitter.node]
         theirs = {
             w.node_id: answers[w.node_id] for w in sources if w.node_id in answers
@@ -200,54 +215,49 @@ async def settle(
     if asks_for_nodes_programs(needs, submitter):  # It may be meant to build for them.
         required = (t for t in submitter.required if not t.startswith(COMPILER))
         submitter = submitter._replace(required=tuple(required))
-    _report(call, needs, submitter, workers, answers)
+    submitter = _with_right_way(needs, submitter, survey, workers)
+    if not needs_callers_programs(needs, submitter):
+        _report(call, needs, submitter, workers, answers)
     if needs.start is not None:
         await _advise_on_waiting(call, submitter, workers)
-    return _with_needs_of_view(needs, submitter, workers)
-
-
-def _warn_of_status(call: Call, needs: Needs, words: str) -> None:
-    """Warn that tasks may select the wrong files."""
-    problem = (
-        f"{quoted(words)} would examine a task's copies of your files, which have "
-        "their own access times, change times and links. Use modification times, or "
-        "select the files here and pass them to leoronic_map"
-    )
-    if needs.workspace is not None and needs.workspace.mirror:
-        problem = f"--mirror will remove nothing, since {problem}"
-    call.err(problem)
-
-
-def _with_needs_of_view(
-    needs: Needs, submitter: Submitter, workers: list[Worker]
-) -> Submitter:
-    """Return the submitter, adjusted for whether the tasks must have a view.
-
-    If they may use files that are not sent, a plain workspace on the caller's machine
-    is allowed only if no machine can give them a view.
-    """
-    if asks_for_nodes_programs(needs, submitter):
-        return submitter._replace(home="", paths=(), needs_view=False, home_only="")
-    if submitter.above or submitter.is_unlisted or submitter.lacks_neighbours:
-        needs = needs._replace(submitter=submitter)
-        if any(choose_way(each, needs).way.has_callers_programs for each in workers):
-            return submitter._replace(needs_view=True)
     return submitter
 
 
-async def _warn_of_environments(
-    call: Call, workers: list[Worker], environments: list[str]
-) -> None:
-    """Say if a machine that the user has named lacks the active venv, or the like."""
-    answers = await _ask(call, workers, environments) if environments else {}
-    for worker in workers:
-        answer = answers.get(worker.node_id, {})
-        unmet = [shown_requirement(t) for t in environments if not answer.get(t)]
-        if unmet:
-            call.err(
-                f"{worker.name} lacks {listed(unmet, 3)}, so the task may miss its "
-                "packages. To use yours, add: --programs mine"
-            )
+def _with_right_way(
+    needs: Needs, submitter: Submitter, survey: Survey, workers: list[Worker]
+) -> Submitter:
+    """Return a submitter whose tasks give the local result, or raise UsageError."""
+    if asks_for_nodes_programs(needs, submitter):
+        if any(worker.lasting_id != submitter.node for worker in workers):
+            _check_nodes_paths(submitter, survey)
+        return submitter._replace(home="", paths=(), home_only="")
+    if submitter.direct:
+        return submitter._replace(home_only=ASKED_FOR, reads_unkept_status=False)
+    if survey.unkept_status and not submitter.is_pool:
+        why = f"it uses {quoted(survey.unkept_status)}, which differs for a copy"
+        obstacle = obstacle_to_direct(needs._replace(submitter=submitter))
+        if obstacle:
+            raise UsageError(f"{why}, and it cannot run directly: {obstacle}")
+        return submitter._replace(direct=IN_TURN, home_only=why)
+    if submitter.programs == ANY and not submitter.above:
+        return submitter._replace(above=survey.output_outside)
+    return submitter
+
+
+def _check_nodes_paths(submitter: Submitter, survey: Survey) -> None:
+    """Refuse paths outside that would lead to the node, unless the user means that."""
+    if survey.needed_above:
+        raise UsageError(
+            f"with the node's programs, a task sees only this directory, so not "
+            f"{survey.needed_above}. Run it from a directory above, or use this "
+            "machine's programs with: --programs mine"
+        )
+    if submitter.programs == USUAL and submitter.foreign and survey.written_outside:
+        raise UsageError(
+            f"this machine lacks {shown_requirement(submitter.foreign[0])}, and what "
+            f"another one writes to {survey.written_outside[0]} would stay there. "
+            "Write into this directory, or add: --programs node"
+        )
 
 
 async def _advise_on_waiting(
@@ -258,7 +268,7 @@ async def _advise_on_waiting(
         return
     is_open_ended = submitter.runs_files or submitter.is_unlisted or submitter.packages
     reaches_out = submitter.above or submitter.home or submitter.paths
-    if not (is_open_ended or reaches_out or submitter.programs == MINE):
+    if not (is_open_ended or reaches_out or submitter.programs in (USUAL, MINE)):
         others = [
             w for w in workers if w.lasting_id != submitter.node and not w.clairvoyant
         ]
@@ -285,6 +295,8 @@ def _permitted(core: Core, needs: Needs, submitter: Submitter) -> list[Worker]:
 
 
 def _is_known_to_fit(worker: Worker, needs: Needs, submitter: Submitter) -> bool:
+    if needs_callers_programs(needs, submitter):  # Its programs do not matter.
+        return True
     has_all = _has_callers_programs(worker, needs, submitter)
     return has_all or all(map(worker.meets.get, submitter.required))
 
@@ -321,26 +333,11 @@ async def _foreign(
     )
     if certain and is_final and not is_anywhere(certain):
         nowhere = [text for text in certain if text not in found]
-        await _refuse(
-            call, list(map(shown_requirement, nowhere[:1] or certain)), workers
-        )
+        names = list(map(shown_requirement, nowhere[:1] or certain))
+        raise await unknown_program.refusal(call, names, [w.name for w in workers])
     wanted = list(dict.fromkeys([*certain, *found]))
     # Programs that no machine has together are alternatives, as in `a || b`.
     return tuple(wanted if is_anywhere(wanted) else certain)
-
-
-async def _refuse(call: Call, names: list[str], workers: Sequence[Worker]) -> None:
-    if names[1:]:
-        raise NoSuchProgram(
-            f"no machine has all of {listed(names)}. Install them on one"
-        )
-    hint = await hints.function_hint(call, names)
-    hint = hint or await hints.script_hint(call, names[0])
-    where = "any machine"
-    if len(workers) < len(call.core.members.everyone()):
-        where = listed(sorted(worker.name for worker in workers), 3)
-    advice = hint or "Check the spelling, or install it"
-    raise NoSuchProgram(f"{quoted(names[0])}: command not found on {where}. {advice}")
 
 
 def _report(
@@ -361,8 +358,6 @@ def _report(
             lacks.setdefault(listed(unmet, 3), []).append(worker.name)
         else:
             able.append(worker)
-    if lacks and submitter.calls_set_id:
-        call.err("other machines cannot use your programs, since one of them is set-id")
     if lacks and any(worker.is_open for worker in able):
         names = [worker.name for worker in able if worker.is_open]
         verb = "does" if len(names) == 1 else "do"

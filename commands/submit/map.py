@@ -14,7 +14,7 @@ from commands.following import causes, lookup, uncollected
 from commands.following.printing import BOTH
 from commands.following.summary import Summary
 from commands.following.task_list import TaskList
-from commands.inputs import final_versions, hints
+from commands.inputs import final_versions
 from commands.inputs.recipe import recipe_of
 from commands.port.call import Call
 from commands.port.errors import UsageError
@@ -24,7 +24,7 @@ from commands.submit.building import BuiltTasks
 from commands.submit.notifying import Notification
 from commands.submit.preparing import PreparedCall, home_of, prepare
 from commands.submit.resuming import Continuation, EarlierTasks
-from commands.submit.steps import announce, give_hint, print_dry_run
+from commands.submit.steps import announce, print_dry_run
 from commands.tasks import wait
 from commands.tasks.redelivery import prepare_to_continue
 from node.contents.delivery_notes import backup_in
@@ -287,23 +287,18 @@ async def _finish_map(
     """
     job = Label(labels[0])
     name = job.name
-    missing_files = hints.MissingFileErrors()
     is_resumed = built is None
     summary = Summary(
         call, call.bookmark.start.jobs if is_resumed else [job], is_map=True
     )
     if is_resumed:
         await summary.catch_up(records)
-    observers = wait.Observers(missing_files.read, summary)
     facts = {"name": name, "count": count, "is_tagged": call.tags_lines}
     call.bookmark.ends_as("map", lambda: facts)
-    problems = await wait.attend(call, records, BOTH, observers=observers)
+    problems = await wait.attend(call, records, BOTH, summary=summary)
     call.forget(keys)
     uncollected.set_collected(call, labels, True)
     code = await causes.report_failures(call, problems)
-    if built is not None:
-        first_key = keys[0] if keys else ""
-        await give_hint(call, built, first_key, problems, missing_files)
     failed = sum(state is State.FAILED for state in problems.states())
     if failed == count == 1 and "*" in problems[0].value:
         call.err(f"the value was {problems[0].value} itself. Does any file match it?")

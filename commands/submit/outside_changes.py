@@ -166,7 +166,10 @@ class OutsideChanges:
             if not is_output and self._is_edit(change, spelling, may_be_own):
                 edits.append(change)
         detail = _detail_of(record)
-        if way_of(detail) is Way.LOCAL:  # It has read what was there at its start.
+        if way_of(detail) in (
+            Way.LOCAL,
+            Way.DIRECT,
+        ):  # It has read what was there at its start.
             start = detail.get("at", 0.0) - TICK_S
             edits = [each for each in edits if visible_from(each) >= start]
         return edits[0].path if edits else ""
@@ -270,7 +273,7 @@ def _detail_of(record: Record) -> Detail:
 def _is_at_home(record: Record, detail: Detail) -> bool:
     """Return whether a run's times are by the clock of the caller's machine."""
     caller = record.owner.partition("@")[2]
-    return way_of(detail) is Way.LOCAL or detail.get("node") == caller
+    return way_of(detail) in (Way.LOCAL, Way.DIRECT) or detail.get("node") == caller
 
 
 def _is_during_run(change: OutsideChange, record: Record) -> bool | None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from functools import partial
+from itertools import chain
 from typing import Sequence
 
 from commands.adding import fields
@@ -11,16 +13,19 @@ from commands.bash.placeholders import Fields, PlaceholderError, RowKind, Templa
 from commands.inputs.copy_plan import Copying
 from commands.inputs.input_request import InputRequest
 from commands.port.call import Call
-from commands.port.errors import UsageError
+from commands.port.errors import UsageError, invalid_argument
 from commands.port.wording import quoted
 from commands.software.survey import Shell
 from commands.submit import machine_check, stdin
 from commands.submit.values import Row, Values
 from commands.submit.variables import describe_shell
+from leoronic.shared.task_options import PROGRAMS_VARIABLE, PROGRAMS_WORDS
 from records.compat import NamedTuple
 from records.needs import Needs, Workspace
 from records.record import NewTask
-from records.submitter import NODE, Submitter
+from records.submitter import ANY, MINE, NODE, SIDE_BY_SIDE, USUAL, Submitter
+
+_DESCRIPTOR = re.compile(r"/dev/fd/([1-9][0-9])\b")
 
 
 class PreparedCall(NamedTuple):
@@ -58,19 +63,38 @@ async def prepare(call: Call, options: Options, values: Values) -> PreparedCall:
     fields.check_command(values.command)
     needs = needs._replace(start=await options.start_time(call))
     await template_of(call, values, ())  # refuses a mistake
+    _check_descriptors(values)
     given = await _stdin(call, options, values.command)
+    programs = await _programs(call, options)
     shell = await _shell(call, options, values.command, needs, variables)
     request = (await _input_request(call, options, values, needs))._replace(
-        variables=variables, stdin=given.text, shell=shell
+        variables=variables,
+        stdin=given.text,
+        shell=shell,
+        trusts_views=programs != NODE and _trusts_views(call, options, needs),
     )
     workspace = workspace._replace(stdin=given.file.digest if given.file else "")
     needs = needs._replace(
         files=(given.file,) if given.file else (),
         workspace=workspace,
         merges_output=_merges_output(call, options),
+        lacks_input=stdin.is_withheld(call, options, values.command, given),
     )
-    own = None if shell is None else _submitter_from_options(call, options, needs)
+    own = (
+        None
+        if shell is None
+        else _submitter_from_options(call, options, needs, programs)
+    )
     return PreparedCall(values, request, NewTask("", needs, home=home), own)
+
+
+def _check_descriptors(values: Values) -> None:
+    """Refuse the paths that the caller's bash has put in place of <(...) or >(...)."""
+    text = " ".join([values.command, *chain.from_iterable(values.rows[:1])])
+    if any(not re.search(n + "[<>]", text) for n in _DESCRIPTOR.findall(text)):
+        raise UsageError(
+            "<(...) runs in this shell, and is not sent. Put the whole line in quotes"
+        )
 
 
 async def _shell(
@@ -114,7 +138,6 @@ async def _input_request(
         umask=call.caller.umask,
         shell_pid=(await call.caller.variable("BASHPID") or "") if has_log else "",
         copying=_copying(options),
-        trusts_views=_trusts_views(call, options, needs),
     )
 
 
@@ -124,7 +147,7 @@ def _trusts_views(call: Call, options: Options, needs: Needs) -> bool:
     A view needs the caller's machine. Only a `run` without conditions, resources or a
     start time is sure to start soon, while its caller is still there.
     """
-    if options.verb != "run" or options.get("--programs") == NODE:
+    if options.verb != "run" or "--direct" in options:
         return False
     is_plain = not (needs.conditions or needs.resources or needs.start)
     return is_plain and machine_check.has_full_view(call, needs)
@@ -137,19 +160,39 @@ def _copying(options: Options) -> Copying:
             other = "--everywhere" if "--everywhere" in options else "--no-send"
             raise UsageError(f"--no-copy does not work with {other}. Give only one")
         return Copying.ALWAYS
-    if "--no-copy" in options:
+    if "--no-copy" in options or "--direct" in options:
         return Copying.NEVER
     if options.verb == "add" or "--no-wait" in options or "--at" in options:
         return Copying.OR_REFUSE
     return Copying.SHARED_IF_THEY_FIT if options.verb == "map" else Copying.IF_THEY_FIT
 
 
-def _submitter_from_options(call: Call, options: Options, needs: Needs) -> Submitter:
+async def _programs(call: Call, options: Options) -> str:
+    """Return whose programs the tasks use, as Submitter.programs says it."""
+    word = options.get("--programs")
+    if "--direct" in options:
+        return MINE
+    if not word and call.caller.has_variables:
+        word = await call.caller.variable(PROGRAMS_VARIABLE) or ""
+        if word not in ("", *PROGRAMS_WORDS):
+            remedy = f"Write {', '.join(PROGRAMS_WORDS)} or nothing"
+            raise invalid_argument(PROGRAMS_VARIABLE, word, remedy)
+    # A pool's conditions are its own, so only --on shows that the user has chosen.
+    is_placed_pool = options.verb == "submit" and "--on" in options
+    if word == "any" or (not word and (is_placed_pool or "--no-send" in options)):
+        return ANY
+    return word or USUAL
+
+
+def _submitter_from_options(
+    call: Call, options: Options, needs: Needs, programs: str
+) -> Submitter:
     """Return the part of the tasks' submitter that the options decide."""
     return Submitter(
-        programs=options.get("--programs"),
+        programs=programs,
         is_for_one_machine=machine_check.is_for_one_machine(call.core, needs),
         may_repeat=needs.retries > 0 or "--retries" not in options,
+        direct=SIDE_BY_SIDE if "--direct" in options else "",
     )
 
 

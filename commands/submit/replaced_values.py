@@ -14,7 +14,7 @@ from typing import Iterable, Sequence
 from commands.bash.placeholders import PlaceholderError, Template
 from commands.following.lookup import values_of
 from commands.following.task_list import TaskList
-from commands.inputs.choosing import existing_paths
+from commands.inputs.choosing import plain_paths
 from commands.inputs.history import ABSENT, History
 from commands.port import remote_work
 from commands.port.call import Call
@@ -65,7 +65,7 @@ class ReplacedValues:
         if self._by_path:
             values = list({value for row in rows for value in self._values.rows[row]})
             targets = await remote_work.run_on(
-                call, call.ghost, existing_paths, [call.cwd, values, None]
+                call, call.ghost, plain_paths, [call.cwd, values]
             )
             self._targets.update(each for each in targets.items() if each[0] != each[1])
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 
-from cluster.scheduling.jobs.verdicts import NOT_FOUND
 from commands.adding.enqueue import add_to_queue
 from commands.adding.option_help import lists_options
 from commands.adding.options import Options
@@ -14,17 +13,17 @@ from commands.following.awaited_disks import DiskAwaited, cancel_run
 from commands.following.printing import BOTH
 from commands.following.progress import own_writer
 from commands.following.task_list import TaskList
-from commands.inputs import hints
 from commands.port.call import Call
 from commands.port.errors import NoSuchProgram, Refused, UsageError
-from commands.submit.building import BuiltTasks
 from commands.submit.everywhere import run_everywhere
 from commands.submit.notifying import Notification
-from commands.submit.steps import build_single, give_hint
+from commands.submit.steps import build_single
 from commands.tasks import wait
 from node.futures import Cancelled
 from records.record import Record, State
 from records.submitter import MINE
+
+NOT_FOUND = 127  # a shell's exit code for a missing program
 
 
 @lists_options("run")
@@ -48,7 +47,7 @@ async def run(call: Call) -> int:
         built = await build_single(call, options)
     except NoSuchProgram as error:
         call.err(str(error))
-        return NOT_FOUND  # as in bash
+        return NOT_FOUND
     if built is None:
         return 0
     if "--everywhere" in options:
@@ -59,7 +58,7 @@ async def run(call: Call) -> int:
             records = await add_to_queue(
                 call, built.tasks, wait_for_files=False, is_tied=True
             )
-        code = await finish_run(call, lookup.listing(call, records), built)
+        code = await finish_run(call, lookup.listing(call, records))
     await notification.report()
     return code
 
@@ -85,18 +84,12 @@ def _refuse_prompt(call: Call, options: Options) -> None:
         )
 
 
-async def finish_run(
-    call: Call, records: TaskList, built: BuiltTasks | None = None
-) -> int:
-    """Wait for the task of a run. After an update, `built` is no longer known."""
+async def finish_run(call: Call, records: TaskList) -> int:
+    """Wait for the task of a run."""
     (record,) = records
-    missing_files = hints.MissingFileErrors()
     call.bookmark.ends_as("run", dict)
-    observers = wait.Observers(missing_files.read)
     try:
-        problems = await wait.attend(
-            call, records, BOTH, observers=observers, from_first_attempt=True
-        )
+        problems = await wait.attend(call, records, BOTH, from_first_attempt=True)
     except DiskAwaited as awaited:
         raise Refused(await cancel_run(call, record.key, awaited.obstacle)) from None
     except (Cancelled, Refused) as end:  # The caller has left, or it can never start.
@@ -107,8 +100,6 @@ async def finish_run(
     call.forget([record.key])
     if problems:
         _end_run(call, problems[0])
-    if built is not None:
-        await give_hint(call, built, record.key, problems, missing_files)
     return (reasons.detail(problems[0]).get("exit") or 1) if problems else 0
 
 

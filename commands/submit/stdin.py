@@ -20,6 +20,7 @@ from records.needs import File
 NAME = "(standard input)"  # stands in `Needs.files` where a file's name would
 BYTES_MAX = 1 << 30  # `yes | leoronic_run ...` must not fill the disk
 CHUNK_BYTES = 1 << 20
+_SEPARATORS = {"--", ":::", "::::"}  # between the command of a map and its values
 
 
 class Stdin(NamedTuple):
@@ -30,7 +31,7 @@ class Stdin(NamedTuple):
 
 
 async def is_wanted(call: Call, options: Options, command: str) -> bool:
-    """Return whether to send standard input; say so if that cannot be told."""
+    """Return whether to send standard input."""
     if "-i" in options or "-n" in options:
         return "-i" in options
     if call.name != "run":
@@ -39,13 +40,19 @@ async def is_wanted(call: Call, options: Options, command: str) -> bool:
         return True
     # Without its source, a compiler would succeed. Even an idle pipe may bring one.
     reads_input = partial(compilers.reads_input, command)
-    if call.caller.can_ask and await call.parse_aside(command, reads_input):
-        return True
-    if call.caller.stdin_kind == "shared" and not compilers.ignores_input(command):
-        call.err(
-            "standard input is not sent; add -i to send it, or -n to hide this note"
-        )
-    return False
+    return call.caller.can_ask and await call.parse_aside(command, reads_input)
+
+
+def is_withheld(call: Call, options: Options, command: str, given: Stdin) -> bool:
+    """Return whether a local bash would have given the tasks an input that they lack.
+
+    An inherited input may belong to a surrounding loop, so it is left unread.
+    """
+    if given.file or "-i" in options or "-n" in options or options.verb == "submit":
+        return False
+    if options.verb == "map" and not _SEPARATORS.intersection(options.words):
+        return False  # Its values have used it up.
+    return call.caller.stdin_kind == "shared" and not compilers.ignores_input(command)
 
 
 async def store(call: Call) -> Stdin:

@@ -2,26 +2,21 @@
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import Iterable
 
 from commands.adding.options import Options
-from commands.following import reasons
-from commands.following.task_list import TaskList
-from commands.inputs import hints, report
-from commands.inputs.input_request import InputPart
-from commands.inputs.recipe import input_names
+from commands.following.causes import SIDE_BY_SIDE_ADVICE
+from commands.inputs import report
 from commands.port.call import Call
-from commands.port.wording import listed
 from commands.submit import building, machine_check, values
 from commands.submit.building import BuiltTasks
 from node.remembered import Remembered
+from node.view.places import is_nodes
 from records.needs import NO_NEEDS
-from records.record import NewTask, State
-from records.ways import Way, way_of
+from records.record import NewTask
+from records.submitter import SIDE_BY_SIDE
+from records.ways import Way, asks_for_nodes_programs
 
-FAILURES_MAX = 1000  # failed tasks on which a hint is based
-CAUSES_MAX = 20  # failed tasks whose last error message is searched for file names
 # When a program, not a person, repeats a similar call within this time, the call does
 # not say again what it sends.
 REPEATED_S = 600.0
@@ -62,33 +57,28 @@ def _is_routine(call: Call, built: BuiltTasks) -> bool:
 
 
 async def announce(call: Call, built: BuiltTasks) -> None:
-    """Say what is sent, and what would not come back from another machine."""
-    _announce_inputs(call, built)
+    """Say what is sent, and what keeps other machines from the tasks."""
     needs = built.tasks[0].needs if built.tasks else NO_NEEDS
     submitter = needs.submitter
-    if submitter is None:
+    if submitter is None or not submitter.direct:
+        _announce_inputs(call, built)
+    if submitter is None or submitter.direct == SIDE_BY_SIDE:
         return
-    ways = {}
-    if submitter.is_unlisted or submitter.above or built.reply.outside:
-        ways = await machine_check.able_ways(call, needs)
-    is_tied = bool(submitter.home_only) and not submitter.lacks_neighbours
-    if is_tied and machine_check.home_unless_alone(call.core, needs):
-        call.err(f"only this machine runs the job, since {submitter.home_only}")
-    plain = sorted(name for name in ways if ways[name] is Way.PLAIN)
-    others = sorted(name for name in ways if not ways[name].has_callers_programs)
-    if plain and submitter.is_unlisted:
-        call.err(report.unguarded_warning(plain))
-    if others and submitter.above and submitter.above not in built.summary:
+    home = machine_check.home_unless_alone(call.core, needs)
+    if submitter.direct and built.tasks[1:]:
         call.err(
-            f"on {listed(others, 3)}, a task sees only this directory, so not "
-            f"{submitter.above}. If it needs that, run it from a directory above"
+            f"the job runs directly, since {submitter.home_only}. {SIDE_BY_SIDE_ADVICE}"
         )
-    if built.reply.outside and ways:
-        home = machine_check.home_unless_alone(call.core, needs)
-        if Way.FULL not in ways.values() or report.as_in_a_view(built.reply).outside:
-            others = []
-        if home and list(ways) != [home]:
-            call.err(report.outside_warning(built.reply, home, others))
+    elif submitter.home_only and home and not submitter.lacks_neighbours:
+        call.err(f"only this machine runs the job, since {submitter.home_only}")
+    staying = [path for path in built.reply.outside if is_nodes(path)]
+    if (
+        staying
+        and home
+        and not (submitter.home_only or asks_for_nodes_programs(needs, submitter))
+    ):
+        if set(machine_check.ways_of(call.core, needs)) - {home}:
+            call.err(report.outside_warning(staying))
 
 
 def _announce_inputs(call: Call, built: BuiltTasks) -> None:
@@ -118,42 +108,3 @@ async def print_dry_run(call: Call, built: BuiltTasks, places: Iterable[int]) ->
 
     commands = ((place, command_of(built.tasks[place])) for place in places)
     await call.print_all(report.dry_run(built.chosen, commands))
-
-
-async def give_hint(
-    call: Call,
-    built: BuiltTasks,
-    key: str,
-    problems: TaskList,
-    missing_files: hints.MissingFileErrors,
-) -> None:
-    """Tell the user which file or program the tasks seem to have lacked.
-
-    `key` is the key of any one of the tasks, and `problems` are the unsuccessful ones.
-    """
-    record = call.core.queue.records.get(key) if missing_files.lines else None
-    hint = ""
-    if record:
-        hint = await hints.program_hint(call, built.shell, record, missing_files)
-    all_failed = (each for each in problems if each.state is State.FAILED)
-    failed = list(islice(all_failed, FAILURES_MAX))
-    ways = {way_of(reasons.detail(each)) for each in failed or filter(None, [record])}
-    # With an index or a view, a task that needs an unsent file does not go unnoticed.
-    is_guarded = built.is_listed or Way.PLAIN not in ways
-    if not hint and failed and not all(way.has_callers_programs for way in ways):
-        errors = [reasons.detail(each).get("cause", "") for each in failed[:CAUSES_MAX]]
-        unsent = () if is_guarded else errors
-        reply = report.without_sendable(built.reply) if is_guarded else built.reply
-        # `reply` may be that of a first portion.
-        names = [name for each in failed for name in input_names(each.needs)]
-        reply = reply._replace(parts=[*reply.parts, InputPart(names, (), (), ())])
-        hint = await hints.failure_hint(call, call.cwd, reply, unsent)
-        hint = hint or await hints.shell_hint(call, "\n".join(errors))
-        hint = hint or await hints.parent_hint(call, failed[0])
-    elif not hint and (failed or not problems) and is_guarded:
-        hint = await hints.shell_hint(call, "\n".join(missing_files.lines))
-        if hint and not failed:
-            hint = hints.MAY_BE_WRONG + hint
-    elif not hint and not problems:
-        hint = await hints.success_hint(call, built.reply, missing_files)
-    _say(call, hint or "")

@@ -18,8 +18,9 @@ from commands.following.lookup import title
 from commands.machines.logins import LoginNode, lacks_views, login_of, takes_join
 from commands.machines.nodes import WAIT_S, KnownNode, known_nodes, runs_from_image
 from commands.port.call import Call
-from commands.port.wording import counted
+from commands.port.wording import counted, listed
 from node.links.services import Service
+from node.view.abilities import IS_OFF
 from records.compat import NamedTuple
 from records.node_properties import is_managed
 from records.units import format_duration
@@ -112,6 +113,8 @@ async def doctor(call: Call) -> int:
             _note_on_views(report, here, bool(call.width)), _note_on_sleep(report)
         ):
             call.line(line)
+    for line in _note_on_programs(call):
+        call.line(line)
     verdict = counted(count, "problem") if count else "all is well"
     viewless = sum(map(lacks_views, reports))
     if viewless and not count:
@@ -123,6 +126,24 @@ async def doctor(call: Call) -> int:
             f"If you expect more, check that port {port} is open and the cookies match."
         )
     return 1 if count else 0
+
+
+def _note_on_programs(call: Call) -> Iterator[str]:
+    """Name the machines that get no job of the caller's without an option."""
+    workers = call.core.scheduler.workers.values()
+    node = call.ghost or call.core.me.node_id
+    own = next((each for each in workers if each.node_id == node), None)
+    names = sorted(
+        each.name
+        for each in workers
+        if own and each.site != own.site and each.is_permanent
+        if each.viewless
+        or each.architecture != own.architecture
+        or own.viewless == IS_OFF
+    )
+    if names:
+        yield f"Your jobs leave out {listed(names)}, where your programs cannot run."
+        yield "  To use the programs that are installed there, add: --programs any"
 
 
 def _note_on_views(node: NodeReport, here: str, is_plain: bool) -> Iterator[str]:

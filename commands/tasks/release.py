@@ -1,4 +1,4 @@
-"""leoronic_release: stop waiting for the programs of a machine that is off."""
+"""leoronic_release: let waiting tasks do without their caller's programs."""
 
 from __future__ import annotations
 
@@ -11,9 +11,10 @@ from commands.port.wording import counted, listed
 async def release(call: Call) -> None:
     """leoronic_release ID|NAME...: let tasks use the other machines' own programs.
 
-    A job that has begun with your programs waits for them while your machine is
-    off. After this, a machine that has programs of the same names continues it,
-    although their results may differ. Tasks that need your files still wait.
+    A task uses your programs, so it waits for a machine that can run them. After
+    this, any machine that has programs of the same names takes it, as with
+    --programs any, although their results may differ. Tasks that need your files
+    still wait.
     """
     _, words = call.parse(1, ANY_NUMBER)
     keys: dict[str, None] = {}

@@ -16,8 +16,7 @@ from commands.following.awaited_disks import DiskWait
 from commands.following.collisions import Collisions
 from commands.following.gaps import Gaps
 from commands.following.lookup import is_awaited, title
-from commands.following.printing import OnStderr, OutputPrinter, Streams
-from commands.following.program_notes import ProgramNotes
+from commands.following.printing import OutputPrinter, Streams
 from commands.following.progress import Progress
 from commands.following.summary import Summary
 from commands.following.task_counts import TaskCounts
@@ -45,16 +44,6 @@ class WaitScope(NamedTuple):
 
     by_id: set[str]  # those that it named by id, so that no retry replaces them
     covered: set[str]  # those that the shell has waited for, once it ends
-
-
-class Observers(NamedTuple):
-    """The parts of a verb that are told of tasks' stderr and ends during a wait."""
-
-    on_stderr: OnStderr | None = None
-    summary: Summary | None = None
-
-
-NO_OBSERVERS = Observers()
 
 
 async def wait(call: Call) -> int:
@@ -140,9 +129,7 @@ async def _await_all(
         },
     )
     while remaining:
-        failures.add_from(
-            await attend(call, remaining, (), deadline, Observers(summary=summary))
-        )
+        failures.add_from(await attend(call, remaining, (), deadline, summary))
         if remaining:
             unfinished = len(lookup.awaited(core, remaining))
             call.err(f"timed out: {unfinished} of {counted(total)} not finished")
@@ -215,7 +202,7 @@ async def attend(
     remaining: TaskList,
     streams: Streams,
     until: float = NEVER,
-    observers: Observers = NO_OBSERVERS,
+    summary: Summary | None = None,
     from_first_attempt: bool = False,
 ) -> TaskList:
     """Wait until tasks have finished and any results due here have been delivered.
@@ -228,11 +215,9 @@ async def attend(
     Tasks are removed from `remaining` as they finish. Those still in it on return were
     unfinished at the deadline.
     """
-    on_stderr = observers.on_stderr
-    summary = observers.summary
 
     def printer_of(record: Record) -> OutputPrinter:
-        return OutputPrinter(call, record, streams, on_stderr, from_first_attempt)
+        return OutputPrinter(call, record, streams, from_first_attempt)
 
     with UnreadOutputs(call, streams) as unread:
         await unread.expect(remaining)
@@ -250,7 +235,6 @@ async def attend(
         if notes.file and not (remaining or notes.flaws()):
             await call.caller.await_written()  # A suspended shell may never do so.
             notes.file.settle(call, has_failures=State.FAILED in failures.states())
-    await notes.programs.report()
     refusal = notes.disks.refusal
     notes.conclude(has_failures=bool(failures or remaining or refusal))
     if refusal is not None:
@@ -366,8 +350,7 @@ def _position(
 class Notes:
     """Prints the messages that accompany the outputs of a wait, each only once.
 
-    They are about delivered files, missing output, differing programs and avoided
-    machines.
+    They are about delivered files, missing output and avoided machines.
     """
 
     def __init__(self, call: Call, unread: UnreadOutputs, summary: Summary) -> None:
@@ -375,7 +358,6 @@ class Notes:
         self.file: output_files.NotedFile | None = None  # which gets the outputs
         self.disks = DiskWait(call)
         self.gaps = Gaps()
-        self.programs = ProgramNotes(call)
         self.earlier_flaws: Sequence[str] = ()  # `flaws` from before an update
         self._call = call
         self._unread = unread
@@ -438,7 +420,6 @@ class Notes:
         """Print what delivery has renamed, kept or left out of a finished task."""
         self._silent = 0 if printer.has_printed else self._silent + 1
         self._avoidances.note(record)
-        self.programs.note(record)
         self.summary.note(record)
         self._unread.on_printed(record)
         self.gaps.note(record, printer.missing)

@@ -36,7 +36,13 @@ def outline(path: str) -> str:
 
 def unchanging_pieces(path: str) -> Generator[bytes, None, None]:
     """Yield the bytes of a regular file. Raises OSError if it changes meanwhile."""
-    fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK)  # a FIFO must not block us
+    flags = os.O_RDONLY | os.O_NONBLOCK  # a FIFO must not block us
+    try:
+        fd = os.open(
+            path, flags | os.O_NOATIME
+        )  # A task may ask when it was last read.
+    except PermissionError:  # Only its owner may do that.
+        fd = os.open(path, flags)
     try:
         before = os.fstat(fd)
         if stat.S_ISDIR(before.st_mode):

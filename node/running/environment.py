@@ -3,14 +3,7 @@
 from __future__ import annotations
 
 import os
-import re
 from typing import Mapping
-
-# How shells, env, xargs, make and Python say that there is no program of some name.
-_NOT_FOUND = re.compile(
-    r"([\w.+-]{1,100})['\u2019]?: (?:(?:[Cc]ommand )?not found|No such file or dir)"
-    r"|No such file or directory: '([\w.+-]{1,100})'"
-)
 
 
 def task_environ(home: str, program: str) -> dict[str, str]:
@@ -48,10 +41,3 @@ def which(name: str, environ: Mapping[str, str]) -> str:
 def is_executable(path: str) -> bool:
     """Return whether a path is a file that this user may execute."""
     return os.access(path, os.X_OK) and os.path.isfile(path)
-
-
-def not_found_in(errors: str) -> list[str]:
-    """Return the names that some error messages may report as missing programs."""
-    if "ot found" not in errors and "No such file" not in errors:
-        return []
-    return list(dict.fromkeys(map("".join, _NOT_FOUND.findall(errors))))

@@ -73,7 +73,7 @@ class LackRecorder(Protocol):
     void: Void | None
     parent_pid: int | None  # of the process that starts its bash, while it has one
 
-    def note(self, what: str, kind: Lack = Lack.PROGRAM) -> None:
+    def note(self, what: str, kind: Lack) -> None:
         """Record the first lack of a run. An empty `what` is ignored."""
 
 
@@ -85,12 +85,11 @@ class PreparedRun(NamedTuple):
     stdin: str | int = os.devnull  # a path, or a descriptor that its way keeps open
     variables: Mapping[str, str | None] = {}  # laid over the node's; None removes one
     umask: int | None = None  # None for the node's
-    executables: Mapping[str, str] = {}  # what it may run or load, with digests
     view: ViewEntry | None = None
-    workspace: str = ""  # in a view: where the node sees the files of `directory`
     followers: Sequence[str] = ()  # the commands of the next runs, to start likewise
     tools: Container[str] = ()  # programs that those may start without a bash
     shares_mounts: bool = False  # It may write straight to its caller's files.
+    stray_path: str = ""  # It is void if it prints this name of its workspace.
 
 
 class FinishedRun(NamedTuple):
@@ -125,7 +124,6 @@ class CollectedRun(NamedTuple):
     small: Mapping[str, bytes] = {}  # by digest; these travel like small outputs
     failure: str = ""  # why results could not be kept: the task fails, and is not rerun
     void: Void | None = None
-    difference: str = ""  # a sign that its view made it fail
     waited_s: float = 0.0  # for the caller's files, at most
     is_untraced: bool = False  # see Detail
     is_covered: bool = False  # see Detail

@@ -48,6 +48,8 @@ class Output:
         self.dropped = 0  # bytes, from its middle
         self.has_file = False  # also if the first write to it failed
         self.head = b""  # all of it, while it is small
+        self.sought = b""  # a text whose appearance sets `has_sought`
+        self.has_sought = False
         self._tail = b""
         self._store = store
 
@@ -62,6 +64,8 @@ class Output:
 
     def write(self, piece: bytes, may_cut: bool = True) -> None:
         """Append a piece. An output that fills half the disk loses its middle."""
+        if self.sought and self.sought in self._tail + piece:
+            self.has_sought = True
         if self.fits_in_memory(piece):
             self.head += piece
         else:

@@ -12,8 +12,10 @@ A way is a part that is passed in (`RunWay` in node/running/interfaces.py):
     plain_way         a workspace with what was sent, and nothing else
     dummy_way         the same, with dummies for the rest of the directory
     view_way          a view
+    direct_way        the caller's real directory
 
 piped_input.py adds a piece of a file to any of these, as standard input, and
+unsent_input.py notices a run that reads an input which was not sent.
 direct_writes.py notices what a run writes straight to its caller's disks.
 callers_disks.py voids a run if one of those disks goes away or fills up.
 local_runs.py has the state of runs, and judging.py the last two steps.

@@ -19,6 +19,7 @@ from node.running.interfaces import (
 from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of, void_by_denial
 from node.runs.left_on_node import LeftOnNode
 from node.runs.live_files import LiveFiles
+from node.runs.view_limits import as_last_resort
 from node.view.entries import AWAY, CHANGED, WITHHELD, FileRow
 from node.view.places import child_of
 from node.view.worker.known_jobs import KnownJob
@@ -194,7 +195,12 @@ class DummyWay:
         self._unwatch()
         used, collected = await self._directory.finish(partial(self._capture, *runs))
         self._on_used(used)
-        return [collected._replace(void=self._recorder.void or collected.void)]
+        void = self._recorder.void or collected.void
+        if void and void.kind is Lack.REAL_PATH:
+            scope = self._job.index.scope
+            loop = self._directory.files.loop
+            void = await loop.in_thread(as_last_resort, void, runs[0], scope)
+        return [collected._replace(void=void)]
 
     def _capture(self, run: FinishedRun) -> tuple[str, CollectedRun]:
         directory = self._directory
@@ -202,7 +208,6 @@ class DummyWay:
         dummies = workspace.dummies
         used = dummies.used() if dummies.signatures else ""
         capture = directory.capture_at(workspace.path)
-        capture.seeks_own_path = True  # The user expects the caller's path in results.
         directory.notes += self._staying.notes(
             self._record.runs[self._key].detail.get("node", "")
         )

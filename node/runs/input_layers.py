@@ -46,6 +46,8 @@ def may_follow(first: Record, other: Record) -> bool:
     also = theirs.workspace
     if given is None or also is None or given.stdin or also.stdin:
         return False
+    if ours.lacks_input or theirs.lacks_input:  # A read must be put down to one task.
+        return False
     shared, own = _split(other)
     return (
         ours.submitter == theirs.submitter
@@ -92,9 +94,6 @@ class InputLayers:
         """Return layers for the first of some tasks, and those that can share them."""
         submitter = tasks[0].needs.submitter
         if submitter is None or submitter.is_pool or not tasks[0].label:
-            return None
-        # Its own programs would have to be examined; see missing_programs.py.
-        if submitter.runs_files and not way.has_callers_programs:
             return None
         if job.rewrites_files or job.written or job.hides_inputs:
             return None

@@ -18,7 +18,7 @@ from node.running.interfaces import UNMOUNTED, CollectedRun, FinishedRun
 from node.running.slots import QuickEnd
 from node.running.storage_guard import RoomLog, StorageGuard
 from node.runs.local_runs import LocalRun, RunBatch
-from node.software.missing_programs import MissingProgramDetector
+from node.software.equipping import has_older_processor
 from node.software.old_processor import refusal_in
 from records.compat import NamedTuple
 from records.ended import DELETED, OUT_OF_ROOM, Ended, Lack, Void
@@ -47,13 +47,11 @@ class Judge:
         self,
         loop: Loop,
         killed: dict[str, str],
-        program_detector: MissingProgramDetector,
         disks: DiskWatch,
         guard: StorageGuard,
         has_little_storage: bool,
     ) -> None:
         self._killed = killed
-        self._program_detector = program_detector
         self._disks = disks
         self._guard = guard
         self._has_little_storage = has_little_storage
@@ -80,9 +78,7 @@ class Judge:
         ends = []
         for ending, collected in zip(endings, await self._collect(batch, endings)):
             small: dict[str, bytes] = {}
-            ended = _with_evidence(
-                ending.ended, collected, batch.watch.setting.other_build
-            )
+            ended = _with_evidence(ending.ended, collected)
             if ended.void is not None and ended.void.kind is Lack.ROOM:
                 ended = ended._replace(void=await self._void_for_room(batch, ending))
             ended = await self._with_outputs(ending.run, ended, collected, small)
@@ -105,7 +101,7 @@ class Judge:
             cpu=end.cpu_s,
             peak=end.peak_bytes,
         )
-        ended = ended._replace(void=_refusal_of_processor(batch, run))
+        ended = ended._replace(void=_refusal_of_processor(run))
         files = self._finished(run, ended)._replace(is_last=False, folder=end.folder)
         return EndingRun(run, ended, files)
 
@@ -126,16 +122,11 @@ class Judge:
             cpu_s = round(execution.cpu_s, 3)
             ended = ended._replace(cpu=cpu_s, peak=execution.peak_bytes)
         if execution.mount_error:
-            watch.note(f"{UNMOUNTED}: {execution.mount_error}", Lack.NO_VIEW)
+            watch.note(f"{UNMOUNTED}: {execution.mount_error}", Lack.MOUNT)
         watch.note(execution.breach, Lack.EFFECT)
         if execution.disturbance:
             self._killed.setdefault(run.key, execution.disturbance)
-        if watch.setting.catalog:
-            difference = await self._program_detector.read_errors(
-                watch, capture.errors.excerpt()
-            )
-            ended = ended._replace(difference=difference)
-        void = watch.void or _refusal_of_processor(batch, run)
+        void = watch.void or _refusal_of_processor(run)
         ended = ended._replace(void=void)
         notes = []
         if _has_cut_work(execution, run.record, code):
@@ -238,8 +229,8 @@ class Judge:
         failure = collected.failure or _cut_output(run, ended)
         if failure:
             ended = ended._replace(exit=ended.exit or 1, cause=failure)
-        if ended.void is not None and ended.void.kind is Lack.FILE:
-            out = NO_CONTENT  # It may have printed a dummy's zeros.
+        if ended.void is not None and ended.void.kind in (Lack.FILE, Lack.INPUT):
+            out = NO_CONTENT  # It may have printed the zeros that stood for those.
         return ended._replace(
             out=Content(*out),
             err=Content(*err),
@@ -261,23 +252,22 @@ class Judge:
                     self._killed.setdefault(run_key, disks.trouble)
 
 
-def _refusal_of_processor(batch: RunBatch, run: LocalRun) -> Void | None:
-    return refusal_in(run.capture.errors.excerpt()) if batch.watch.is_on_older else None
+def _refusal_of_processor(run: LocalRun) -> Void | None:
+    is_older = has_older_processor(run.record.needs)
+    return refusal_in(run.capture.errors.excerpt()) if is_older else None
 
 
-def _with_evidence(ended: Ended, collected: CollectedRun, other_build: str) -> Ended:
-    """Add what a run lacked, or how this machine differs. A lack is a failure."""
+def _with_evidence(ended: Ended, collected: CollectedRun) -> Ended:
+    """Add what a run lacked, or what its way has seen. A lack is a failure."""
     void = collected.void or ended.void
     if void is not None:
-        return ended._replace(exit=1, void=void, difference="")
+        return ended._replace(exit=1, void=void)
     return ended._replace(
-        difference=collected.difference or ended.difference,
         waited=round(min(max(collected.waited_s, 0.0), ended.took), 2) or None,
         untraced=collected.is_untraced or None,
         covered=collected.is_covered or None,
         whole=collected.whole,
         wrote=collected.wrote or None,
-        build=other_build or None,
     )
 
 

@@ -13,7 +13,6 @@ from node.view.entries import (
     AWAY,
     CHANGED,
     FORBIDDEN,
-    FOREIGN,
     NO_DISK,
     SET_ID,
     TOO_LARGE,
@@ -71,8 +70,6 @@ def void_by_denial(
         return void_by_touch(shown, record)
     if why == FORBIDDEN:
         return Void(Lack.VERSION, f"it opens {shown}, which cannot be read")
-    if why == FOREIGN:
-        return Void(Lack.PROGRAM, f"the architecture that {shown} needs")
     if why == SET_ID:
         kind = Lack.HOME if way is Way.FULL else Lack.NO_VIEW
         return Void(kind, f"it runs the set-id program {shown}")

@@ -9,7 +9,7 @@ concerns one that is in progress first makes it the last (node/kernel/parent.py)
 
 from __future__ import annotations
 
-from typing import Mapping, Sequence
+from typing import Callable, Mapping, Sequence
 
 from node.futures import Activity, Event
 from node.loop import Loop, clock
@@ -18,11 +18,25 @@ from node.running.interfaces import GrantedRun, Workspaces
 from node.running.output_capture import OutputCapture
 from node.running.slots import QuickEnd
 from node.running.storage_guard import RoomLog
-from node.software.missing_programs import SoftwareCheck
-from records.ended import Ended
+from records.ended import Ended, Lack, Void
 from records.record import Record
 
-VOID_GRACE_S = 0.2  # for a trap to clean up; a stub waits meanwhile
+VOID_GRACE_S = 0.2  # for a trap to clean up
+
+
+class LackWatch:
+    """A LackRecorder that calls `on_lack` at the first lack."""
+
+    def __init__(self, on_lack: Callable[[], None]) -> None:
+        self.void: Void | None = None
+        self.parent_pid: int | None = None
+        self._on_lack = on_lack
+
+    def note(self, what: str, kind: Lack) -> None:
+        """Record the first lack of the run. An empty `what` is ignored."""
+        if what and self.void is None:
+            self.void = Void(kind, what)
+            self._on_lack()
 
 
 class LocalRun:
@@ -58,7 +72,7 @@ class RunBatch:
     def __init__(self, of: LocalRange, workspaces: Workspaces, loop: Loop) -> None:
         self.range = of
         self.changed = Event(loop.timers)  # it has printed, or is gone, or was closed
-        self.watch = SoftwareCheck(self._on_lack)
+        self.watch = LackWatch(self._on_lack)
         self.way = workspaces.open(
             [GrantedRun(r.key, r.record) for r in of.waiting], self.watch
         )

@@ -1,11 +1,11 @@
 """What a run has met that no view can do, and what follows from that. May block.
 
 A set-id program makes the run void. So does a refused rename (rename_filter.py), such
-as the exchange of two names across the directory's border. A failure is checked if it
-came at a change of owner, at a hard link across that border, after a signal had
-interrupted a rename, or because tar found a folder renumbered. An interrupted rename in
-a run that succeeds is reported. The files of a task that fails at a limit still come
-home.
+as the exchange of two names across the directory's border. At home, a failure is void
+too if it came at a change of owner, at a hard link across that border, after a signal
+had interrupted a rename, or because tar found a folder renumbered. Elsewhere, such a
+failure is checked like any other. An interrupted rename in a run that succeeds is
+reported.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ INTERRUPTED = (
 )
 
 
-def sign_in(run: FinishedRun) -> str:
+def _sign_in(run: FinishedRun) -> str:
     """Return the limit of a view that a run may have met, or ''."""
     if SET_ID_ERROR.search(run.errors) and os.geteuid():
         return "a set-id program"
@@ -53,20 +53,17 @@ def void_by_limit(run: FinishedRun, way: Way) -> Void | None:
         return Void(
             kind, f"it renames {abridged(run.unrenamed)}, which a view cannot do"
         )
-    sign = "" if way is Way.FULL else sign_in(run)
+    sign = "" if way is Way.FULL else _sign_in(run)
     return Void(Lack.NO_VIEW, f"it met {sign} in a view") if sign else None
 
 
 def as_last_resort(void: Void, run: FinishedRun, scope: Scope) -> Void:
-    """Make a limit on the caller's machine final, if no plain workspace may follow."""
+    """Make a void run on the caller's machine final, if it has had a real effect."""
     written = _written(scope, int((run.at - TICK_S) * 1e9))
-    submitter = run.record.needs.submitter
-    if written:  # That was real, and another run would do it again.
-        after = f"after it had written to {scope.shown_path(written)}"
-        return Void(Lack.VERSION, f"{void.what}, {after}")
-    if submitter is not None and submitter.needs_view:
-        return Void(Lack.VERSION, void.what)
-    return void
+    if not written:
+        return void
+    after = f"after it had written to {scope.shown_path(written)}"
+    return Void(Lack.VERSION, f"{void.what}, {after}")
 
 
 def _written(scope: Scope, since_ns: int) -> str:

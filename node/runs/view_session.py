@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Callable, Mapping
 from node.contents.manifest import Entry
 from node.running.interfaces import UNMOUNTED, FinishedRun, GrantedRun, LackRecorder
 from node.runs.lacks import void_by_denial
-from node.software import system
 from node.view.directory_index import OuterScope, ParentTask
 from node.view.entries import TOUCHED
 from node.view.packs.usages import usage_of
@@ -21,7 +20,7 @@ from records.compat import NamedTuple
 from records.ended import Lack, Void
 from records.needs import File
 from records.series import series_of
-from records.submitter import CATALOG_NAME, DIRECTORY_NAME
+from records.submitter import DIRECTORY_NAME
 from records.ways import Way, way_of
 
 if TYPE_CHECKING:
@@ -123,25 +122,8 @@ class ViewSession:
             "has_label": bool(self._record.label),
             "series": series_of(self._record),
             "may_gain_rights": self._may_gain_rights,
-            "native_code": self._required_code(),
         }
         self.sent_begin = self._views.send_begin(self, request)
-
-    def _required_code(self) -> str:
-        """Return the only architecture whose programs the runs may read, if any.
-
-        missing_programs.py examines the programs that were sent, but a view shows
-        others too.
-        """
-        submitter = self._record.needs.submitter
-        if (
-            not submitter
-            or submitter.is_for_one_machine
-            or self.way is not Way.DIRECTORY
-        ):
-            return ""
-        is_foreign = not submitter.has_architecture(system.architecture())
-        return system.native_code() if is_foreign and submitter.runs_files else ""
 
     async def enter(self, lent: Mapping[str, Entry]) -> BeginAnswer | None:
         """Wait until the view is ready; return its plan, or None if the run is void."""
@@ -151,7 +133,7 @@ class ViewSession:
         answer = await sent_begin.answer
         if "error" in answer:
             self.sent_begin = None
-            self.recorder.note(f"{UNMOUNTED}: {answer['error']}", Lack.NO_VIEW)
+            self.recorder.note(f"{UNMOUNTED}: {answer['error']}", Lack.MOUNT)
             return None
         if self._pack_fetch is not None:
             await self._await_packs(sent_begin, self._pack_fetch)
@@ -231,7 +213,7 @@ class ViewSession:
             directory=index.scope.directory,
             holder=lasting_id,
         )
-        return ParentTask(outer, needs.submitter, needs.file(CATALOG_NAME))
+        return ParentTask(outer, needs.submitter)
 
     # --- after them -------------------------------------------------------------------
 

@@ -271,9 +271,7 @@ class ViewWay:
             directory=scope.directory,
             command=_as_typed(self._record),
             variables=variables,
-            executables={} if is_callers else task.executables,
             view=view,
-            workspace=task.directory,
             shares_mounts=self._session.job.shares_mounts,
             followers=list(map(_as_typed, followers)),
             tools=dict(submitter.builds)
@@ -308,7 +306,7 @@ class ViewWay:
         except OSError:
             unanswered = session.void_by_silence()
         noted = self._recorder.void
-        if noted and noted.kind is Lack.NO_VIEW and unanswered:
+        if noted and noted.kind is Lack.MOUNT and unanswered:
             noted = None  # No view can be mounted from a server that is dying.
         voids = [(noted if run.is_last else None) or unanswered for run in runs]
 
@@ -349,7 +347,6 @@ class ViewWay:
     def _capture(self, run: FinishedRun, void: Void | None) -> CollectedRun:
         """In the thread: keep what a run has written, unless it is or becomes void."""
         directory = self._directory
-        sign = view_limits.sign_in(run)
         workspace = directory.slot.workspace
         if not run.is_last:
             workspace = workspace.beside(f"{directory.slot.folder}/{run.folder}")
@@ -357,7 +354,7 @@ class ViewWay:
             void = self._lent.void_of(run.record)
         void = void or view_limits.void_by_limit(run, self._way)
         final = None
-        if void and void.kind is Lack.NO_VIEW and self._is_at_home:
+        if void and void.kind in (Lack.NO_VIEW, Lack.DIRECT) and self._is_at_home:
             void = view_limits.as_last_resort(void, run, self._session.job.index.scope)
             if void.kind is Lack.VERSION:  # It may have moved a file here from outside.
                 run = run._replace(is_wanted=True)
@@ -384,8 +381,7 @@ class ViewWay:
         finally:
             if run.folder:
                 empty_directory(workspace.path)
-        difference = f"{sign} in a view" if sign else ""
-        return collected._replace(void=final or collected.void, difference=difference)
+        return collected._replace(void=final or collected.void)
 
     @property
     def _is_at_home(self) -> bool:

@@ -1,4 +1,4 @@
-"""A job's setting on this machine: its variables, and the programs that are missing.
+"""A job's setting on this machine: its variables, and what it would lack.
 
 The submitter's own node runs a line with the caller's variables and PATH. Any other
 keeps its own programs, and so its own values of the variables that find them. Making a
@@ -13,9 +13,9 @@ from itertools import filterfalse
 from typing import Mapping
 
 from node.software import drivers, likeness, probing
-from node.software.profile import Catalog, Variables
+from node.software.profile import Variables
 from records.compat import NamedTuple
-from records.submitter import COMPILER, NODE, SAME_FILE, Submitter, shown_requirement
+from records.submitter import SAME_FILE, Submitter, shown_requirement
 
 OF_DEVICES = re.compile(r"[A-Z]+_VISIBLE_DEVICES|CUDA_DEVICE_ORDER")  # of one machine
 # These belong to the programs of one machine, or to an account on it.
@@ -33,18 +33,9 @@ class JobSetting(NamedTuple):
 
     variables: Mapping[str, str | None]  # laid over the node's; None removes one
     redirected: Mapping[str, str] = {}  # laid over those; see profile.Variables
-    catalog: frozenset[str] = frozenset()  # empty if no program is watched for
-    absent: frozenset[str] = frozenset()  # the submitter's programs that are not here
-    # Those that are here only in name, as python without its venv -> what is missing.
-    unsuitable: Mapping[str, str] = {}
+    is_callers: bool = False  # They have their caller's programs.
     unmet: str = ""  # one of the job's requirements that this machine does not meet
-    other_build: str = ""  # a program of the line that differs from the submitter's
     missing_path: str = ""  # one outside the directory that the job spells out
-
-    @property
-    def lacks_programs(self) -> bool:
-        """Whether the submitter has any program that this machine does not."""
-        return bool(self.absent or self.unsuitable)
 
 
 def setting_at_home(own: Mapping[str, str], caller: Variables) -> JobSetting:
@@ -79,39 +70,26 @@ def setting_with_callers_programs(
 def setting_elsewhere(
     own: Mapping[str, str],
     submitter: Submitter,
-    catalog: Catalog,
     caller: Variables,
     given: Mapping[str, str],
 ) -> JobSetting:
     """Return the setting on any other node. `given` are the variables of --env."""
     values = {
-        name: _installed_locale(value, catalog) if OF_LOCALE.fullmatch(name) else value
+        name: _installed_locale(value) if _names_a_locale(name) else value
         for name, value in caller.values.items()
         if not OF_ONE_MACHINE.fullmatch(name)
     }
-    active = filter(probing.is_environment, catalog.environments)
+    active = probing.active_environments(caller.values)
     values["PATH"] = os.pathsep.join([*(f"{path}/bin" for path in active), own["PATH"]])
     setting = JobSetting(_over(own, values), caller.redirected)
     if submitter.is_for_one_machine:
         return setting
     environ = {**own, **values, **given}
-    names = frozenset(catalog.names)
-    absent = names.difference(*map(probing.programs_in, probing.path_folders(environ)))
     unmet = (
         text for text in submitter.requirements if not probing.meets(text, environ)
     )
     return setting._replace(
-        catalog=names,
-        absent=absent,
-        unsuitable={
-            name: shown_requirement(text)
-            for text, dependent in catalog.dependent.items()
-            if not (submitter.programs == NODE and text.startswith(COMPILER))
-            if not probing.meets(text, environ)
-            for name in dependent
-        },
         unmet=shown_requirement(next(unmet, "")),
-        other_build=_other_build(submitter, environ),
         missing_path=_shown(next(filterfalse(_has_path, submitter.paths), "")),
     )
 
@@ -127,12 +105,16 @@ def _over(own: Mapping[str, str], values: Mapping[str, str]) -> dict[str, str | 
     return changes
 
 
-def _installed_locale(name: str, catalog: Catalog) -> str:
-    """Return a locale, or a substitute if only the submitter has it installed.
+def _names_a_locale(name: str) -> bool:
+    return name != "LANGUAGE" and bool(OF_LOCALE.fullmatch(name))  # That is a list.
+
+
+def _installed_locale(name: str) -> str:
+    """Return a locale, or a substitute if it is not installed.
 
     Programs complain about a missing locale, and then cannot handle UTF-8.
     """
-    if name not in catalog.locales or probing.has_locale(name):
+    if not name or probing.has_locale(name):
         return name
     return PLAIN_LOCALE if probing.has_locale(PLAIN_LOCALE) else "C"
 
@@ -157,11 +139,3 @@ def _has_path(path: str) -> bool:
             return next(names, None) is not None
     except OSError:
         return False
-
-
-def _other_build(submitter: Submitter, environ: Mapping[str, str]) -> str:
-    for name, build in submitter.builds:
-        path = probing.find_program(name, environ)
-        if path and not likeness.is_build(path, build):
-            return name
-    return ""

@@ -3,11 +3,10 @@
 A program that is too new for it ends in one of two ways, and either makes the run void:
 
 1. It gets SIGILL, or its loader refuses it. sigill_detector.py sees that.
-2. It checks the processor itself, and says so on stderr.
+2. It checks the processor itself, and says so on stderr, in words that are never
+   translated.
 
-Under ptrace nothing gains rights, so a run without a view has no SIGILL detector if it
-names a set-id program or asks for the machine's own programs, unless it brings machine
-code.
+Only a run with its caller's programs gets that tracer.
 
 The loader's refusal is a mark for a newer level of x86-64; the refusals on stderr are
 those of glibc, Go and NumPy. A SIGILL detector slows starts and signals, but not
@@ -16,13 +15,9 @@ computing. A machine with all of the submitter's instruction sets needs none.
 
 from __future__ import annotations
 
-import os
 import re
 
-from node.running.interfaces import PreparedRun
-from node.software.elf import read_binary
 from records.ended import Lack, Void
-from records.submitter import NODE, Submitter
 
 # A pool's worker is already traced by its path monitor. This variable makes that
 # monitor report SIGILL too.
@@ -43,17 +38,3 @@ def refusal_in(errors: str) -> Void | None:
     if found is None:
         return None
     return Void(Lack.PROCESSOR, found[1] or found[2] or "a program")
-
-
-def brings_binaries(task: PreparedRun) -> bool:
-    """In a thread: return whether a run has machine code of its submitter's."""
-    if task.view is not None and task.view.way.has_callers_programs:
-        return True
-    top = task.workspace or task.directory
-    return any(read_binary(os.path.join(top, path)) for path in task.executables)
-
-
-def may_use_privileges(submitter: Submitter, task: PreparedRun) -> bool:
-    """Return whether a run is to have this machine as it is, sudo included."""
-    is_asked = submitter.is_for_one_machine or submitter.programs == NODE
-    return task.view is None and (is_asked or submitter.calls_set_id)

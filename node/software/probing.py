@@ -12,12 +12,10 @@ import time
 from functools import lru_cache
 from typing import Iterator, Mapping
 
-from leoronic.shared.file_status import Stamp, stamp_of, unsettled_s
 from node.program import ON_PATH
 from node.running.environment import is_executable, which
 from node.software import likeness, system
 from node.software.elf import read_binary
-from records.compat import NamedTuple
 from records.submitter import (
     ARCHITECTURE,
     BUILD,
@@ -34,7 +32,7 @@ from records.submitter import (
 )
 
 ENVIRONMENT_MARKS = ("pyvenv.cfg", "conda-meta")
-FOLDERS_MAX = 100  # whose listings are kept
+SYSTEM_FOLDER = "/usr/bin"  # an environment that comes after it is not an active one
 
 LIBRARY_FOLDERS = ("/lib", "/usr/lib", "/lib64", "/usr/lib64")
 LOADER_SETTINGS, INCLUDES_MAX = "/etc/ld.so.conf", 3
@@ -51,7 +49,7 @@ def meets(text: str, environ: Mapping[str, str]) -> bool:
             return bool(find_program(subject, environ)) or is_function(subject, environ)
         if kind == LIBRARY:
             return _has_library(subject, environ)
-        if kind == BUILD:  # An absent program is noticed when it is called.
+        if kind == BUILD:
             build, _, name = subject.partition(" ")
             path = find_program(name, environ)
             return not path or likeness.is_build(path, int(build))
@@ -86,52 +84,19 @@ def is_environment(path: str) -> bool:
     return any(os.path.exists(f"{path}/{mark}") for mark in ENVIRONMENT_MARKS)
 
 
-# --- the programs in a folder ---------------------------------------------------------
-
-
-class _Listing(NamedTuple):
-    version: Stamp | None  # None: too recent to be trusted
-    programs: frozenset[str]
-    others: list[str]  # `chmod +x` does not change the folder, so these are tried again
-
-
-_listings: dict[str, _Listing] = {}
-
-
-def programs_in(folder: str) -> frozenset[str]:
-    """Return the names of a folder's programs; the same object until they change."""
-    try:
-        status = os.stat(folder)
-        version = stamp_of(status)
-        is_settled = not unsettled_s(version.changed_ns)
-        known = _listings.get(folder)
-        if known is not None and known.version == version:
-            if not any(is_executable(f"{folder}/{name}") for name in known.others):
-                return known.programs
-        with os.scandir(folder) as entries:
-            names = [e.name for e in entries if e.name.isprintable() and not _is_dir(e)]
-    except (OSError, ValueError):
-        return frozenset()
-    programs = frozenset(n for n in names if os.access(f"{folder}/{n}", os.X_OK))
-    if len(_listings) >= FOLDERS_MAX:
-        _listings.clear()
-    others = [name for name in names if name not in programs]
-    _listings[folder] = _Listing(version if is_settled else None, programs, others)
-    return programs
-
-
-def _is_dir(entry: os.DirEntry[str]) -> bool:
-    try:
-        return entry.is_dir()
-    except OSError:  # a link into a directory that this user may not enter
-        return False
-
-
 def path_folders(environ: Mapping[str, str]) -> list[str]:
     """Return the absolute folders of the PATH. The others depend on the directory."""
     folders = environ.get("PATH", os.defpath).split(os.pathsep)
     folders = [f for f in folders if not f.endswith(ON_PATH)]  # Each node has its own.
     return list(dict.fromkeys(f.rstrip("/") for f in folders if f.startswith("/")))
+
+
+def active_environments(environ: Mapping[str, str]) -> list[str]:
+    """Return the venvs and conda environments that are active, in the PATH's order."""
+    folders = path_folders(environ)
+    early = folders[: (folders + [SYSTEM_FOLDER]).index(SYSTEM_FOLDER)]
+    parents = (folder[: -len("/bin")] for folder in early if folder.endswith("/bin"))
+    return list(filter(is_environment, parents))
 
 
 # --- what an executable file needs ----------------------------------------------------

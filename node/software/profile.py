@@ -1,7 +1,7 @@
-"""The two contents that describe a submitter: its programs, and its variables.
+"""The content that holds a submitter's variables.
 
-Each is compressed JSON. Equal shells give equal bytes, so a node stores and receives
-them once, however many jobs name them. Untrusted nodes get only the catalog.
+It is compressed JSON. Equal shells give equal bytes, so a node stores and receives it
+once, however many jobs name it. Untrusted nodes do not get it.
 """
 
 from __future__ import annotations
@@ -17,16 +17,6 @@ EXPANDED_BYTES_MAX = 16 << 20  # Linux allows a process far fewer variables
 WORKSPACE_MARK = "\0"  # stands for the workspace's path; no variable contains it
 
 
-class Catalog(NamedTuple):
-    """The programs on the submitter's PATH."""
-
-    names: Sequence[str] = ()
-    # A requirement -> the programs that another machine lacks unless it meets that.
-    dependent: Mapping[str, Sequence[str]] = {}
-    environments: Sequence[str] = ()  # the active ones, in the order of the PATH
-    locales: Sequence[str] = ()  # those that its variables name, and that it has
-
-
 class Variables(NamedTuple):
     """The caller's exported variables, without those that never leave its shell."""
 
@@ -35,16 +25,9 @@ class Variables(NamedTuple):
     redirected: Mapping[str, str] = {}
 
 
-def encode(profile: Catalog | Variables) -> bytes:
-    """Return a catalog or variables as a content."""
-    return zlib.compress(canonical(profile).encode("ascii"), 1)
-
-
-def read_catalog(path: str) -> Catalog:
-    """Read a stored catalog. Raises OSError or ValueError."""
-    names, dependent, environments, locales = _load(path)
-    by_requirement = {text: _texts(each) for text, each in mapping(dependent).items()}
-    return Catalog(_texts(names), by_requirement, _texts(environments), _texts(locales))
+def encode(variables: Variables) -> bytes:
+    """Return variables as a content."""
+    return zlib.compress(canonical(variables).encode("ascii"), 1)
 
 
 def read_variables(path: str) -> Variables:
@@ -59,7 +42,3 @@ def read_variables(path: str) -> Variables:
 def _load(path: str) -> Sequence[object]:
     with open(path, "rb") as file:
         return sequence(packed_json.load(file.read(), EXPANDED_BYTES_MAX))
-
-
-def _texts(value: object) -> list[str]:
-    return [string(each) for each in sequence(value)]

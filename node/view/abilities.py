@@ -11,7 +11,6 @@ from hashlib import sha256
 
 from node.kernel.mounts import boot_id
 from node.kernel.resources import read_kernel_file
-from records import ways
 
 KERNEL_MIN = (5, 11)  # for overlayfs in a user namespace
 IS_OFF = "LEORONIC_VIEW is off"
@@ -20,7 +19,7 @@ NO_DEVICE = "it may not open /dev/fuse"
 NO_NAMESPACES = "it may not create user namespaces"
 APPARMOR = "AppArmor restricts user namespaces"
 NO_OVERLAY = "it was started on an unsuitable file system"
-NO_LISTENER = ways.NO_LISTENER
+NO_LISTENER = "it may not create a seccomp listener"
 NO_CTYPES = "its Python lacks ctypes"
 
 

@@ -22,7 +22,6 @@ from node.view.entries import FileRow, Folder, parse_absolute
 from node.workspace.cache_names import is_cache
 from records.checks import flag, mapping, sequence, string
 from records.compat import NamedTuple
-from records.needs import File
 from records.submitter import Submitter
 
 FIELDS_OF_FORMAT_4 = 11  # of a scope
@@ -116,7 +115,6 @@ class ParentTask(NamedTuple):
 
     outer: OuterScope
     submitter: Submitter
-    catalog: File | None
 
 
 class DirectoryIndex(NamedTuple):

@@ -29,7 +29,6 @@ CHANGED = "changed"  # It is no longer as it was at the add.
 TOUCHED = "touched"  # Its status has changed, and too much is read to compare it.
 FORBIDDEN = "forbidden"  # The caller may not read it either.
 SET_ID = "set-id"  # Such a program cannot work in a view; see privileged.py.
-FOREIGN = "foreign"  # The server says this of a program for another architecture.
 TOO_LARGE = "too large"  # The server says this of a listing.
 UNFOLLOWED = "unfollowed"  # a link of the directory into a mount that hung at the add
 NO_DISK = "no disk"  # Its disk is away for now.

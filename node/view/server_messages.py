@@ -71,7 +71,6 @@ class BeginRequest(TypedDict):
     has_label: bool
     series: str  # see records/series.py
     may_gain_rights: bool  # The task may start set-id programs; see privileged.py.
-    native_code: str  # the only architecture whose programs may be read, or ''
 
 
 @final

@@ -19,7 +19,7 @@ import os
 import stat
 from contextlib import suppress
 from fnmatch import fnmatchcase
-from typing import Iterator, Sequence
+from typing import Iterable, Iterator, Sequence
 
 from node.contents.content_store import SMALL_OUTPUT_BYTES, ContentStore
 from node.contents.delivery_notes import listed
@@ -65,11 +65,8 @@ class ResultCapture:
         self._scratch = scratch
         self.lasting = os.path.dirname(top)  # on the same disk as `top`; outlives it
         self.root = ""  # where the entries with absolute paths are
-        # Whether to seek the workspace's path in small results; it is wrong at home.
-        self.seeks_own_path = False
         self.is_live = False  # The run goes on, and keeps its files.
         self.is_whole = True  # The run has no other result.
-        self._with_own_path: dict[str, None] = {}
 
     def store(
         self,
@@ -105,7 +102,7 @@ class ResultCapture:
                     yield from writer.inline(entry, self._read(entry))
                 else:
                     writer.add(entry._replace(digest=large.get(entry.path, "")))
-            yield writer.end([*notes, *self._path_notes()], changes.problems)
+            yield writer.end(notes, changes.problems)
 
         inline = sum(size for path, size in sizes.items() if path not in large)
         if inline <= SMALL_OUTPUT_BYTES:
@@ -135,17 +132,19 @@ class ResultCapture:
                         paths.setdefault(loss, []).append(path)
         return [loss.format(listed(each)) for loss, each in paths.items()]
 
-    def _read(self, entry: Entry) -> Iterator[bytes]:
-        for piece in pieces_of(self._full(entry.path)) if entry.size else ():
-            if self.seeks_own_path and not is_cache(entry.path):
-                if os.fsencode(os.path.basename(self._top)) in piece:
-                    self._with_own_path[entry.path] = None
-            yield piece
+    def _read(self, entry: Entry) -> Iterable[bytes]:
+        return pieces_of(self._full(entry.path)) if entry.size else ()
 
-    def _path_notes(self) -> list[str]:
-        paths = listed(list(self._with_own_path))
-        note = f"the path of a temporary workspace is in {paths}, since it had no view"
-        return [note] if paths else []
+    def first_with(self, text: bytes, changes: Changes, patterns: Sequence[str]) -> str:
+        """Return the first result that contains a text, or ''."""
+        for entry in _chosen(changes.entries, patterns):
+            if entry.kind is Kind.FILE and not is_cache(entry.path):
+                before = b""
+                for piece in self._read(entry):
+                    if text in piece or text in before + piece[: len(text)]:
+                        return entry.path
+                    before = piece[-len(text) :]
+        return ""
 
     def _store_large(self, path: str) -> str:
         full = self._full(path)

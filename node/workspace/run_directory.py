@@ -9,6 +9,7 @@ from typing import Callable, Iterable, TypeVar
 import conditions
 from leoronic.shared.handover import WAY_VARIABLE
 from leoronic.shared.tree import as_task_sees
+from node.contents.content_store import ContentStore
 from node.contents.manifest import BadManifest, InodeFate, Item, Kind
 from node.errors import FileChanged, words
 from node.running.interfaces import CollectedRun, FinishedRun, GrantedRun, PreparedRun
@@ -22,13 +23,24 @@ from node.workspace.snapshot import layers_of
 from node.workspace.workspace import WorkspaceDirectory
 from records.digests import is_in_place
 from records.ended import INPUT_CHANGED, OUT_OF_ROOM, RESULT_CHANGED, Lack, Void
-from records.ways import Way
+from records.needs import Workspace
+from records.record import Record
+from records.ways import Way, needs_callers_programs
 
 T = TypeVar("T")
 
 # What a pool's task is sent and then removes; see python/leoronic/messages.py.
 POOL_PROGRAM, POOL_COPIES = ".leoronic-pool", ".leoronic-outside"
 VIEWS_INNER = "/upper"  # The folder above it also has what the overlays need.
+
+
+def started_in(directory: str, record: Record, contents: ContentStore) -> PreparedRun:
+    """Return how a task starts in a directory, with what its options give it."""
+    given = record.needs.workspace or Workspace()
+    variables = {"LEORONIC_WORKSPACE": directory}
+    variables.update(text.partition("=")[::2] for text in given.env)
+    stdin = contents.path(given.stdin) if given.stdin else os.devnull
+    return PreparedRun(directory, record.command, stdin, variables, given.umask)
 
 
 class RunDirectory:
@@ -185,24 +197,26 @@ class RunDirectory:
 
     def prepared(self) -> PreparedRun:
         """Return how the task starts in the workspace."""
-        needs = self.record.needs
         workspace = self.slot.workspace
-        variables = {"LEORONIC_WORKSPACE": workspace.path}
+        task = started_in(workspace.path, self.record, self.files.contents)
+        variables = dict(task.variables)
         if self._monitors_itself:
             variables[WAY_VARIABLE] = self._way.value
-        stdin = os.devnull
-        umask = None
-        given = needs.workspace
-        if given is not None:
-            variables.update(text.partition("=")[::2] for text in given.env)
-            stdin = self.files.contents.path(given.stdin) if given.stdin else stdin
-            umask = given.umask
-        runs_files = needs.submitter is not None and needs.submitter.runs_files
-        executables = workspace.executables() if runs_files else {}
-        command = self.record.command
-        return PreparedRun(
-            workspace.path, command, stdin, variables, umask, executables
-        )
+        return task._replace(variables=variables, stray_path=self._stray_path())
+
+    def _stray_path(self) -> str:
+        """Return the workspace's name, if a local bash would show another in its place.
+
+        Whoever asks for another machine's programs also gets its paths.
+        """
+        needs = self.record.needs
+        submitter = needs.submitter
+        if submitter is None or submitter.is_pool or submitter.is_nested:
+            return ""
+        is_local = self._way is Way.PLAIN and submitter.site == self.files.site
+        if not (is_local and needs_callers_programs(needs, submitter)):
+            return ""
+        return os.path.basename(self.slot.workspace.path)
 
     def is_cancelled(self) -> bool:
         """Return whether the workspace is no longer wanted."""
@@ -283,6 +297,13 @@ class RunDirectory:
             return CollectedRun()
         if self._freed_bytes(changes) in run.now_free:
             return CollectedRun(void=Void(Lack.ROOM, OUT_OF_ROOM))
+        stray = self._stray_path()
+        path = (
+            capture.first_with(os.fsencode(stray), changes, patterns) if stray else ""
+        )
+        if path:
+            void = Void(Lack.REAL_PATH, f"{path} contains the path of its directory")
+            return CollectedRun(void=void)
         notes = [*self.notes, *run.notes]
         try:
             result = capture.store(changes, patterns, notes, self._is_confined)

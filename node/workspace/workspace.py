@@ -98,11 +98,6 @@ class WorkspaceDirectory:
         size = sum(placed.entry.size for placed in self._placed.values())
         return size >= SLOW_BYTES or self._paths_found >= SLOW_PATHS
 
-    def executables(self) -> dict[str, str]:
-        """Return the programs and shared libraries in it, each with its digest."""
-        entries = (placed.entry for placed in self._placed.values())
-        return {entry.path: entry.digest for entry in entries if entry.is_program}
-
     # --- before a run -----------------------------------------------------------------
 
     def build(self, layout: Layout, is_cancelled: Callable[[], bool]) -> None:

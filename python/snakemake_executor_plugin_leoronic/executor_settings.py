@@ -13,7 +13,7 @@ class ExecutorSettings(ExecutorSettingsBase):  # type: ignore[misc]
     programs: Optional[str] = field(
         default=None,
         metadata={
-            "help": "mine: use only this machine's programs; node: each node's own",
+            "help": "any: allow other machines' own programs; node: use only those",
             "choices": ("mine", "node"),
         },
     )

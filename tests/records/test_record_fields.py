@@ -17,16 +17,16 @@ FIELDS = {
     "Record": "k o by who at id label re home c n del gu up free stop got fail fails "
     "disks lost won waits map to val runs",
     "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge "
-    "race most units start data halt to disks prog nested",
+    "race most units start data halt to disks prog nested unsent",
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
-    "pool plain missed trace pkg above home paths unlisted mount usage tools sudo cpu "
-    "only lean unkept",
+    "pool plain missed trace pkg above home paths unlisted usage tools cpu "
+    "only direct lean unkept",
     "Detail": "node at why original sealed breach printed inherits leads behind exit "
     "cause end took out err left large "
     "borrowed cpu peak oom way caller trace safety budget "
     "traced generation waited cold "
-    "untraced covered whole build nospace wrote lack void missed beyond awaits sign "
-    "blame filled room crowded",
+    "untraced covered whole build nospace connected wrote lack void missed beyond "
+    "awaits sign blame filled room crowded",
     # These are encoded by position or number.
     "Workspace": "layers stdin env named withheld mirror recipe umask",
     "StartTime": "text delay_s writer due node wall",

@@ -29,17 +29,24 @@ from operator import attrgetter
 from typing import Sequence
 
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.jobs.verdicts import ELSEWHERE, Finding, full_view_on
+from cluster.scheduling.jobs.findings import Finding
+from cluster.scheduling.jobs.verdicts import full_view_on, runs_on
 from cluster.scheduling.rules.disk_rules import awaited_disk, lacks_room_for_result
-from cluster.scheduling.rules.fallbacks import other_programs, unseen_files
 from cluster.scheduling.rules.pairing import Pairing, Rule
 from cluster.scheduling.rules.way_choice import NO_VIEWS
+from cluster.scheduling.rules.way_rules import (
+    awaits_direct_turn,
+    barred_from_direct,
+    other_programs,
+    unseen_files,
+    why_home_only,
+)
 from conditions import CLAIRVOYANT, SELECTING
 from records.digests import is_in_place
-from records.ended import CauseKind, classify, was_returned
+from records.ended import CauseKind, was_returned
 from records.needs import Needs
-from records.record import Checking, Record
-from records.submitter import MINE, shown_requirements
+from records.record import Record
+from records.submitter import shown_requirements
 from records.units import format_duration, format_size
 from records.ways import Way, was_cut_off_at_home
 
@@ -169,9 +176,9 @@ def _preference(pairing: Pairing) -> str:
 def _blamed(pairing: Pairing, blames: frozenset[str]) -> str:
     """Return which of some blames applies to a worker, or ''."""
     if blames and pairing.remote_submitter:
-        applicable = [ELSEWHERE]
+        applicable = [runs_on(pairing.worker.lasting_id)]
         if pairing.uses_other_programs:
-            applicable += pairing.worker.lasting_id, pairing.worker.system
+            applicable.append(pairing.worker.lasting_id)
         elif pairing.choice.way is Way.FULL:
             applicable.append(full_view_on(pairing.worker.lasting_id))
         for blame in applicable:
@@ -192,11 +199,7 @@ def _finding(pairing: Pairing) -> str:
     assert finding is not None
     if finding.lack:
         return f"it lacks {finding.lack}"
-    if classify(finding.void) is CauseKind.TOO_OLD:
-        return finding.void
-    if finding.void:
-        return f"{finding.void}, so only {pairing.record.adder} can run it"
-    return f"the job fails with {finding.sign}, but not on {pairing.record.adder}"
+    return finding.void or f"the job fails there, but not on {pairing.record.adder}"
 
 
 def _has_no_files(pairing: Pairing) -> bool:
@@ -417,23 +420,26 @@ CAPACITY = (
 )
 HARDWARE = (CONDITIONS, *CAPACITY)
 UNSEEN_FILES = Rule(unseen_files, unseen_files, covers_group=_is_way_settled)
-OTHER_PROGRAMS = Rule(other_programs, other_programs, covers_group=_never)
+HOME_ONLY = Rule(
+    lambda p: p.remote_submitter and why_home_only(p),
+    lambda p: f"only {p.record.adder} may run it: {why_home_only(p)}",
+    for_borrow="that only this machine may run",
+)
+OTHER_PROGRAMS = Rule(
+    other_programs,
+    other_programs,
+    covers_group=_is_way_settled,
+    for_borrow="needing your programs (add --programs any, or: leoronic_release JOB)",
+)
 REQUIREMENTS = Rule(
     unmet,
     lambda p: "it lacks " + ", ".join(shown_requirements(unmet(p))),
     covers_group=_is_way_settled,
 )
 SOFTWARE = (
-    Rule(
-        lambda p: (
-            p.remote_submitter
-            and p.remote_submitter.programs == MINE
-            and p.uses_other_programs
-        ),
-        lambda p: f"--programs mine needs a full view, or {p.record.adder}",
-        covers_group=_is_way_settled,
-        for_borrow="with --programs mine",
-    ),
+    HOME_ONLY,
+    Rule(lambda p: p.is_at_home and barred_from_direct(p), barred_from_direct),
+    OTHER_PROGRAMS,
     Rule(
         lambda p: (
             not p.worker.is_trusted
@@ -471,9 +477,8 @@ SOFTWARE = (
         for_borrow="with too many files that are read in place",
     ),
     UNSEEN_FILES,
-    OTHER_PROGRAMS,
     Rule(
-        lambda p: p.remote_submitter and p.restrictions.check is Checking.DUE,
+        lambda p: p.remote_submitter and p.restrictions.is_checked,
         lambda p: f"{p.record.adder} is to check its failure",
     ),
 )
@@ -508,12 +513,10 @@ HISTORY = (
     ),
     LOOKUP,
     Rule(
-        lambda p: (
-            p.restrictions.check is Checking.AWAITED
-            or _blamed(p, p.restrictions.doubted)
-        ),
-        lambda p: f"{p.record.adder} is checking a failure of this job",
+        lambda p: _blamed(p, p.restrictions.doubted),
+        lambda p: f"{p.record.adder} is checking this machine's failures",
     ),
+    Rule(awaits_direct_turn, awaits_direct_turn, covers_group=_never, covers_job=True),
     Rule(
         lambda p: p.worker.awaits and _awaited_files(p),
         _awaited_files,

@@ -6,20 +6,20 @@ from typing import Callable, Iterable, Iterator, Sequence
 
 from cluster.contents.demand import InputDemand
 from cluster.contents.disk_demand import DiskDemand
+from cluster.contents.inheritance import Chains
 from cluster.contents.inventory import Inventory
 from cluster.contents.traces import Traces
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.jobs.job_programs import JobPrograms
+from cluster.scheduling.jobs.findings import Verdicts
 from cluster.scheduling.jobs.peaks import Peaks
 from cluster.scheduling.jobs.speeds import Speeds
-from cluster.scheduling.jobs.verdicts import Verdicts
 from cluster.scheduling.rules.preferring import Preferences
 from cluster.scheduling.rules.way_choice import NO_VIEWS, choose_way
 from cluster.scheduling.waiting_groups import WaitingGroups
 from records.compat import NamedTuple, Protocol
 from records.needs import File
 from records.record import Content, Record
-from records.ways import Way
+from records.ways import Way, needs_callers_programs
 
 DISK_MARGIN_BYTES = 16 << 20  # A node's store leaves nearly as much to its database.
 
@@ -30,13 +30,13 @@ class RuleContext(Protocol):
     Scheduler implements this. Declare here any attribute of it that a rule needs.
     """
 
+    chains: Chains
     disks: DiskDemand
     inputs: InputDemand
     inventory: Inventory
     groups: WaitingGroups
     peaks: Peaks
     preferences: Preferences
-    programs: JobPrograms
     speeds: Speeds
     traces: Traces
     verdicts: Verdicts
@@ -100,7 +100,7 @@ class Pairing:
         # The task's submitter, unless this worker is the submitter's own node.
         self.remote_submitter = None if self.is_at_home else record.needs.submitter
         self.choice = NO_VIEWS
-        if self.needs.submitter is not None and self.needs.submitter.serves_views:
+        if self.needs.submitter is not None:
             is_served = context.caller_of(record) is not None or (
                 not self.restrictions.is_beyond_trace
                 and context.trace_of(record) is not None
@@ -110,10 +110,17 @@ class Pairing:
     @property
     def uses_other_programs(self) -> bool:
         """Whether the task would have other programs than its submitter's."""
-        return (
-            self.remote_submitter is not None
-            and not self.choice.way.has_callers_programs
-        )
+        submitter = self.remote_submitter
+        if submitter is None or self.choice.way.has_callers_programs:
+            return False
+        return not (self.is_local and needs_callers_programs(self.needs, submitter))
+
+    @property
+    def is_local(self) -> bool:
+        """Whether the worker sees the same files as the node that added the task."""
+        submitter = self.needs.submitter
+        worker = self.worker
+        return submitter is not None and submitter.is_at(worker.lasting_id, worker.site)
 
     @property
     def is_at_home(self) -> bool:
@@ -124,6 +131,8 @@ class Pairing:
     @property
     def disk(self) -> int:
         """The bytes that must be free on the worker, once it has the inputs."""
+        if self.choice.way is Way.DIRECT:
+            return self.needs.storage
         has_view = self.choice.way is not Way.PLAIN
         return self.needs.disk_on(self.worker.lasting_id, has_view)
 

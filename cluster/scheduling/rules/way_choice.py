@@ -1,19 +1,28 @@
 """Choosing the way in which a task runs on a worker. Pure (D6).
 
 A worker uses the first that it can of a full view, a directory view and a plain
-workspace. The caller's own machine needs no full view. Whether that way is good enough
-for the task is decided in fallbacks.py.
+workspace. The caller's own machine needs no full view, and runs the task directly if
+nothing else would give the local result. Whether another machine's way is good enough
+is decided in way_rules.py.
 """
 
 from __future__ import annotations
 
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.jobs.verdicts import ANY_VIEW, ELSEWHERE, full_view_on, views_on
+from cluster.scheduling.jobs.verdicts import (
+    ANY_VIEW,
+    COPY_AT_HOME,
+    INDIRECT,
+    full_view_on,
+    views_on,
+)
 from records.compat import NamedTuple
 from records.needs import Needs
-from records.record import UNRESTRICTED, Checking, Restrictions
+from records.record import UNRESTRICTED, Restrictions
 from records.submitter import Submitter
-from records.ways import NO_LISTENER, Way, asks_for_nodes_programs
+from records.ways import Way, asks_for_nodes_programs, obstacle_to_direct
+
+UNLISTED = "the whole directory"
 
 
 class WayChoice(NamedTuple):
@@ -23,6 +32,7 @@ class WayChoice(NamedTuple):
     why: str = ""
 
 
+DIRECT = WayChoice(Way.DIRECT)
 NO_VIEWS = WayChoice(Way.PLAIN)
 CALLER_IS_AWAY = WayChoice(Way.PLAIN, "the machine that added it is not connected")
 IS_NESTED = WayChoice(Way.PLAIN, "the task was added inside a view")
@@ -39,31 +49,42 @@ def choose_way(
     `is_served` says that the caller is connected, or that the job's trace may suffice.
     """
     submitter = needs.submitter
-    if submitter is None or not submitter.serves_views:
+    if submitter is None:
         return NO_VIEWS
-    lacks_view = worker.viewless and not has_unguarded_view(worker, submitter)
-    if lacks_view or not worker.is_trusted:
+    choice = _choose_indirect(worker, needs, submitter, restrictions, is_served)
+    if worker.lasting_id != submitter.node or obstacle_to_direct(needs):
+        return choice
+    if INDIRECT in restrictions.avoided:
+        return DIRECT
+    lacked = choice.way is Way.PLAIN and lacked_by_copy(submitter, restrictions)
+    return WayChoice(Way.DIRECT, f"a copy would lack {lacked}") if lacked else choice
+
+
+def lacked_by_copy(submitter: Submitter, restrictions: Restrictions) -> str:
+    """Name what a task would miss in a plain workspace, where no dummy notices it."""
+    if submitter.lacks_neighbours:
+        return "your compiler with its headers"
+    if COPY_AT_HOME in restrictions.avoided:
+        return "the directory's own path"
+    return submitter.above or (UNLISTED if submitter.is_unlisted else "")
+
+
+def _choose_indirect(
+    worker: Worker,
+    needs: Needs,
+    submitter: Submitter,
+    restrictions: Restrictions,
+    is_served: bool,
+) -> WayChoice:
+    if not submitter.serves_views:
+        return NO_VIEWS
+    if worker.viewless or not worker.is_trusted:
         return WayChoice(Way.PLAIN, worker.viewless or "it is borrowed")
-    is_checking_view = (
-        restrictions.check is Checking.DUE and ELSEWHERE in restrictions.doubted
-    )
-    is_checking_view &= not submitter.lacks_neighbours
-    blames = ANY_VIEW, views_on(worker.lasting_id)
-    if is_checking_view or not restrictions.avoided.isdisjoint(blames):
+    if not restrictions.avoided.isdisjoint((ANY_VIEW, views_on(worker.lasting_id))):
         return WayChoice(Way.PLAIN, "the job does not work in a view")
     if not is_served:
         return CALLER_IS_AWAY
     return _choose_view(worker, needs, submitter, restrictions)
-
-
-def has_unguarded_view(worker: Worker, submitter: Submitter) -> bool:
-    """Return whether a task gets a view in which no refused rename is noticed.
-
-    That is done only on its own machine, where a plain workspace would lack files.
-    """
-    is_at_home = worker.lasting_id == submitter.node
-    lacks_files = bool(submitter.above) or submitter.is_unlisted
-    return worker.viewless == NO_LISTENER and is_at_home and lacks_files
 
 
 def _choose_view(

@@ -23,18 +23,15 @@ from time import monotonic
 from typing import Callable, Collection, Iterable
 
 from leoronic.shared.credentials import is_at_or_below
-from node.contents.manifest import may_be_program
 from node.kernel import fuse, namespaces
 from node.kernel.file_calls import GET_SERVED_VERSION
 from node.kernel.fuse import KernelRequest, Opcode
-from node.software.elf import architecture_in
 from node.view import places
 from node.view.caller import privileged
 from node.view.entries import (
     CHANGED,
     FOLDER,
     FORBIDDEN,
-    FOREIGN,
     GONE,
     SET_ID,
     UNEXAMINED,
@@ -61,7 +58,6 @@ class ShownTree(NamedTuple):
     top: str  # the caller's path of its top directory
     follows: Callable[[str], bool]  # whether a link is shown as what it leads to
     refuses_set_id: bool
-    native_code: str = ""  # It refuses the programs of any other architecture.
 
 
 class Inode(NamedTuple):
@@ -342,12 +338,7 @@ def _read(inode: Inode, offset: int, size: int) -> bytes:
     tree, path, row, callers = inode
     if tree.refuses_set_id and not row.is_mine and privileged.is_set_id(row.mode):
         raise Denied(SET_ID, path)
-    data = tree.mirror.read(path, callers, offset, size)
-    if tree.native_code and not offset:
-        is_foreign = architecture_in(data) not in ("", tree.native_code)
-        if is_foreign and may_be_program(path, row.mode):
-            raise Denied(FOREIGN, path)
-    return data
+    return tree.mirror.read(path, callers, offset, size)
 
 
 def _is_being_killed(thread: int) -> bool:

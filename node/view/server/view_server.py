@@ -31,7 +31,7 @@ from node.view import abilities, entries, places
 from node.view.caller import privileged
 from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import DirectoryIndex, Scope, read_index
-from node.view.entries import CHANGED, CHUNK_BYTES, FOREIGN, Denied
+from node.view.entries import CHANGED, CHUNK_BYTES, Denied
 from node.view.packs.footprint import PAGE_BYTES, WINDOW_PAGES, Footprint
 from node.view.packs.pack_file import PackedPages
 from node.view.server.mirror import Mirror
@@ -305,8 +305,7 @@ class ViewServer:
 
     def _on_denied(self, mirror: Mirror, denial: Denied, thread: int) -> bool:
         """Report a denial unless the node itself asked; return True if reported."""
-        is_nodes = os.path.exists(f"/proc/{os.getppid()}/task/{thread}")
-        if is_nodes and denial.why != FOREIGN:  # It would meet that in every run.
+        if os.path.exists(f"/proc/{os.getppid()}/task/{thread}"):
             return False
         self._denials.write(b".")
         for key, job in self._jobs.items():
@@ -448,7 +447,7 @@ class ViewServer:
         job.source.files = self._files
         has_programs = any(each.startswith(top + "/") for each in scope.prefixes)
         trees = self._programs if is_full and has_programs else self._data
-        shown = ShownTree(mirror, top, follows, False, request["native_code"])
+        shown = ShownTree(mirror, top, follows, False)
         job.directory = trees.show(shown)
         if request["may_gain_rights"] and os.geteuid() and not is_full:
             self._add_set_id_stubs(job)

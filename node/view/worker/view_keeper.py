@@ -19,7 +19,7 @@ from node.view import abilities
 from node.view.caller.file_service import HOME, FileService
 from node.view.chunk_cache import ChunkCache, inflate
 from node.view.directory_index import DirectoryIndex, ParentTask, read_index
-from node.view.entries import CHUNK_BYTES, FOREIGN
+from node.view.entries import CHUNK_BYTES
 from node.view.packs.usages import Usage, usage_of
 from node.view.worker.caller_link import NO_ANSWER, CallerLink, JobClaim
 from node.view.worker.known_jobs import KnownJob
@@ -193,8 +193,6 @@ class CallersView:
         runs = [run for run in self.runs if run.belongs_to(denial["job"])]
         path = denial["path"]
         affected = [run for run in runs if run.recorder.parent_pid in denial["pids"]]
-        if denial["denied"] == FOREIGN:  # This machine does not suit their job.
-            affected = affected or runs
         for run in affected:
             run.on_denied(denial["denied"], path)
         if not affected:
@@ -337,7 +335,7 @@ class ViewKeeper:
         scope = job.index.scope
         ids = (os.geteuid(), os.getegid())
         obstacle = await self._parts.servers.obstacle
-        if obstacle and not (obstacle == abilities.NO_LISTENER and way is Way.LOCAL):
+        if obstacle:
             raise OSError(f"it cannot mount a view: {obstacle}")
         ids = (scope.uid, scope.gid) if way is Way.FULL else ids
         key = run.caller, ids, self._outdated

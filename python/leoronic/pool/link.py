@@ -18,6 +18,7 @@ from ..pickling.uses import Blob
 from ..shared import control
 from ..shared.control import Part
 from ..shared.handover import FILES, LoadedPrograms
+from ..shared.task_options import PROGRAMS_VARIABLE
 from . import task_folder
 from .pool_options import PER_CALL, PoolOptions
 from .status import PoolStatus, TaskStatus
@@ -270,10 +271,11 @@ class NodeLink:
             options.asks_for_nodes_programs
             or Workaround.NODES_PROGRAMS in task_request.manners
         ):
-            if self.status.has_views and options.given.keys().isdisjoint(
-                ["programs", "no-send"]
-            ):
-                words += ["--programs", "node"]
+            if self.status.has_views and not options.fixes_programs:
+                return [*words, "--programs", "node"]
+        usual = os.environ.get(PROGRAMS_VARIABLE)
+        if usual and options.given.keys().isdisjoint(["programs", "no-send"]):
+            words += ["--programs", usual]
         return words
 
     async def add(

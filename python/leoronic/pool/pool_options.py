@@ -87,6 +87,12 @@ class PoolOptions(NamedTuple):
         )
 
     @property
+    def fixes_programs(self) -> bool:
+        """Whether the options leave no choice of whose programs the calls use."""
+        chosen = set(self.given.get("programs", ())) - {"any"}
+        return bool(chosen) or "no-send" in self.given
+
+    @property
     def may_run_in_place(self) -> bool:
         """Whether nothing asks that calls see only some files, or return only some."""
         return self.given.keys().isdisjoint(["results", "no-results", "no-send"])

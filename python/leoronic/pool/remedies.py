@@ -2,7 +2,7 @@
 
 The node decides (cluster/scheduling/jobs/verdicts.py). Each of its blames is a machine
 or a Manner, and holds for the function's other calls too. The node also voids runs
-itself, for dummies, missing programs and withheld files.
+itself, for dummies and withheld files.
 """
 
 from __future__ import annotations
@@ -147,7 +147,7 @@ class Remedies:
         gap = call_gaps.gap_in_failure(result, seen.sight) if result.traceback else None
         if call.manners and not result.traceback:
             self._backlog.note_success(call)
-        if gap is None or (gap.lack != "NO_VIEW" and "programs" in self._options.given):
+        if gap is None or (gap.lack != "NO_VIEW" and self._options.fixes_programs):
             return ""
         call.first_failure = result
         return self.repeats(gap, [call], seen, had)

@@ -101,6 +101,9 @@ def options_of(taker: str) -> list[TaskOption]:
 
 START, OUTCOME, ATTEMPT, OTHER = OptionEffect
 V1_0, V1_2, V1_3, V1_5, V1_6 = (1, 0), (1, 2), (1, 3), (1, 5), (1, 6)
+V2_0 = (2, 0)
+PROGRAMS_WORDS = ("any", "mine", "node")
+PROGRAMS_VARIABLE = "LEORONIC_PROGRAMS"  # of the caller: the default for --programs
 
 # fmt: off
 TASK_OPTIONS = (
@@ -180,8 +183,14 @@ TASK_OPTIONS = (
         SHELL, START, V1_3, field="race",
     ),
     TaskOption(
-        "--programs WHOSE", "mine: use only this machine's programs; node: any node's",
-        SHELL_AND_POOL, START, V1_3, value=OneOf(("mine", "node")),
+        "--programs WHOSE",
+        "any: also use machines that cannot run your programs, with\n"
+        "their own; node: use each node's; mine: only yours",
+        SHELL_AND_POOL, START, V1_3, value=OneOf(PROGRAMS_WORDS),
+    ),
+    TaskOption(
+        "--direct", "run it on this machine, in the real directory",
+        ("run", "map", "add"), START, V2_0,
     ),
     TaskOption(
         "--send PATH", "also send this file or directory, whatever its size",

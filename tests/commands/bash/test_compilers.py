@@ -3,7 +3,6 @@
 import pytest
 
 from commands.bash import compilers
-from commands.software.code_variables import paths_in
 
 
 @pytest.mark.parametrize(
@@ -62,8 +61,3 @@ def test_these_leave_it_to_a_surrounding_loop(line):
 def test_only_includes_count():
     source = '# include <../x.h>\r\nchar *p = "/usr/bin/passwd"; // ~/notes\n'
     assert compilers.includes_in(source) == '#include "../x.h"\n'
-
-
-@pytest.mark.parametrize("code", ["int a; /* like\n %s */", "f(); // %s", "f  # %s"])
-def test_a_comment_calls_no_program(code):
-    assert paths_in(code % "/usr/bin/passwd" + "\n/usr/bin/id") == ["/usr/bin/id"]

@@ -5,6 +5,7 @@ import shutil
 import subprocess
 
 import pytest
+from node.software.stubs import Stubs
 
 from commands.software.called import CalledPrograms
 from commands.software.exported import travelling
@@ -12,7 +13,6 @@ from node.running.environment import not_found_in
 from node.software import probing, system
 from node.software.job_setting import setting_at_home, setting_elsewhere
 from node.software.profile import Catalog, Variables
-from node.software.stubs import Stubs
 from records.needs import Needs, decode_needs, encode_needs, text_of_needs
 from records.submitter import Submitter
 from tests.support import requires

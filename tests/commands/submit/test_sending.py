@@ -228,27 +228,18 @@ def test_a_secret_that_the_code_reads_is_pointed_out(any_user):
     assert "$SEED is set here and read by config.py, but is not sent." in err
 
 
-def test_without_dummies_a_missed_file_is_pointed_out(any_user):
+def test_without_dummies_a_line_that_may_miss_a_file_does_not_run(any_user):
     any_user.write({"a.txt": "1\n", **{f"many/{n}": "" for n in range(20001)}})
-    hint = "leoronic: the result may be wrong: a.txt was not sent. Add: --send a.txt\n"
-    line = "--programs node 'echo txt.a | rev | xargs cat | wc -l'"
-    for call in f"run {line}", f"map {line}'; : {{}}' -- 1 2":
-        code, _, err = any_user("leoronic_" + call)
-        assert code == 0 and err.endswith(hint), err
-        assert err.count("without notice") == 1
-    assert any_user.ok(f"leoronic_run --send a.txt {line}") == "1\n"
-    for other in (
-        "cat nowhere | wc",
-        "cat new || echo 1 >new",
-        "rm a.txt; cat a.txt | wc",
-    ):
-        code, _, err = any_user(f"leoronic_run '{other}'")
-        assert code == 0 and "No such file" in err and "may be wrong" not in err
+    line = "--on 127.0.0.1 --programs node 'echo txt.a | rev | xargs cat | wc -l'"
+    line = line.replace("127.0.0.1", any_user.cluster.worker.address)
+    code, out, err = any_user("leoronic_run " + line)
+    assert (code, out) == (1, "") and err.endswith("--no-send --send PATH\n"), err
+    assert any_user.ok(f"leoronic_run --no-send --send a.txt {line}") == "1\n"
 
 
 def test_shell_functions_and_process_substitutions_are_explained(any_user):
     hint = 'f is a function of this shell. To send it, write: "$(declare -f f); f ..."'
-    for call, code in ("run f", 127), ("map f -- 1", 1), ("run 'f | cat || :'", 0):
+    for call, code in ("run f", 127), ("map f -- 1", 1), ("run 'f | cat || :'", 127):
         answer = any_user("f() { :; }; leoronic_" + call)
         assert answer[0] == code and hint in answer[2], answer
     assert "function" not in any_user("leoronic_run f")[2]
@@ -264,16 +255,12 @@ def test_a_file_that_was_not_sent_is_fetched_for_a_second_run(user):
     assert (code, out) == (1, "") and "it needs big, which was not sent" in err
 
 
-def test_the_path_of_a_plain_workspace_in_a_result_is_pointed_out(user):
-    code, _, err = user("leoronic_run 'pwd >where; echo x >other'")
-    assert code == 0 and "the path of a temporary workspace is in where, since" in err
-
-
 def test_a_directory_that_is_too_large_never_costs_the_users_file(user):
     user.write({"all.tar": "good", **{f"pics/{n}": "" for n in range(20001)}})
-    _, _, err = user("leoronic_run --programs node tar cf all.tar pics")
+    worker = user.cluster.worker.address
+    code, _, err = user(f"leoronic_run --on {worker} tar cf all.tar pics")
     assert "left out pics (over 100 MB or 10,000 entries; add --send pics)" in err
-    assert user.read("all.tar.~1~") == "good"
+    assert (code, user.read("all.tar")) == (1, "good")
 
 
 def test_a_dry_run_prints_commands_and_files_and_adds_nothing(user):
@@ -289,8 +276,10 @@ def test_a_dry_run_prints_commands_and_files_and_adds_nothing(user):
 
 def test_standard_input_is_sent_only_where_it_is_meant(any_user):
     any_user.write({"list": "a\nb\n"})
-    code, out, err = any_user("while read x; do leoronic_run cat; echo $x; done <list")
-    assert (code, out) == (0, "a\nb\n") and "add -i to send it" in err
+    loop = "while read x; do leoronic_run %s; echo $x $?; done <list"
+    assert any_user(loop % "true") == (0, "a 0\nb 0\n", "")
+    _, out, err = any_user(loop % "cat")
+    assert out == "a 1\nb 0\n" and "To send it, add -i; to give the task none" in err
     assert any_user("{ read x; leoronic_run -i cat; } <list")[1] == "b\n"
     assert any_user("leoronic_run -n cat <list") == (0, "", "")
     assert any_user.ok("leoronic_map -i 'grep {}' -- b a <list") == "b\na\n"

@@ -28,6 +28,7 @@ class DistantCluster(GhostCluster):
         self.top = top
         for node in (*self.nodes, *self.ghosts):
             node.env["LEORONIC_VIEW"] = "on" if views else "off"
+            node.env["LEORONIC_PROGRAMS"] = "" if views else "any"
         self.worker, self.home = self.nodes
         cover = f'mount -t tmpfs none {shlex.quote(str(top))} && exec "$@"'
         self.worker.prefix = [*unshare_command(), "sh", "-c", cover, "sh"]

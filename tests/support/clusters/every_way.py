@@ -36,6 +36,7 @@ from tests.support.faults.exfat import exfat_disk
 from tests.support.helpers import CHECKOUT, until
 
 VIEWS = Way.FULL, Way.DIRECTORY, Way.LOCAL
+EVERY_WAY = Way.FULL, Way.LOCAL, Way.DIRECTORY, Way.PLAIN  # that collect results
 EXAMINED_MAX = 12  # of a test's tasks; of more, a sample shows the way
 
 
@@ -115,7 +116,7 @@ class Caller:
     def _way_in(self, row, why):
         found = re.search(r"(?m)^\W*in a (full|directory|plain) (view|workspace)", why)
         if found is None:
-            return None
+            return Way.DIRECT if "in the real directory" in why else None
         way = Way(found[1])
         is_at_home = self.node is self.worker or self.worker.address not in row["node"]
         return Way.LOCAL if way is Way.DIRECTORY and is_at_home else way
@@ -152,7 +153,7 @@ def in_ways(*ways):
     return pytest.mark.parametrize("way", _parameters(ways))
 
 
-@pytest.fixture(params=_parameters(Way))
+@pytest.fixture(params=_parameters(EVERY_WAY))
 def way(request):
     """The way under test, unless the test has a parameter of this name."""
     return request.param

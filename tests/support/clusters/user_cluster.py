@@ -10,6 +10,8 @@ Bob's has a /home of its own. Both have this host's programs, and share /tmp.
     PLAIN       has LEORONIC_VIEW=off               is drained
     LOCAL       does not exist                      works
 
+Where the worker cannot use her programs, ann has set LEORONIC_PROGRAMS=any.
+
 Ann's home directory has the same path for her and for the test, and her machine also
 sees the disks that the test mounts in it.
 """
@@ -139,6 +141,8 @@ def user_cluster(way, program=CHECKOUT, settings=()):
             cluster.worker.prefix += ["setarch", "linux32"]
         if way is Way.PLAIN:
             cluster.worker.env["LEORONIC_VIEW"] = "off"
+        if not way.has_callers_programs:
+            cluster.home.env["LEORONIC_PROGRAMS"] = "any"
         for node in cluster.nodes:
             node.env.update(settings)
         yield stack.enter_context(cluster)

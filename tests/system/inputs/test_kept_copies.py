@@ -121,12 +121,10 @@ def test_the_bound_spares_outputs_and_all_results_that_are_still_due(caller):
 @in_ways(Way.PLAIN)
 def test_the_bound_holds_for_the_output_of_a_run_that_does_not_count(caller):
     """No record names it. The same is true if a pool drops a task as it ends."""
-    program = caller.top / "own-program"
-    program.write_text("#!/bin/sh\n")
-    program.chmod(0o755)
-    line = "head -c 2000000 /dev/urandom; own-$(echo program)"
-    caller.check(f"PATH=$PATH:'{caller.top}' leoronic_add --name void '{line}'")
-    until("its run is void", lambda: "own-program" in caller.sh("leoronic_why void")[1])
+    (caller.folder / "key").touch(0o600)
+    line = "head -c 2000000 /dev/urandom; cat $(echo yek | rev)"
+    caller.check(f"leoronic_add --name void '{line}'")
+    until("its run is void", lambda: "private" in caller.sh("leoronic_why void")[1])
     await_bound(caller.worker)
     caller.check("leoronic_cancel void")
     caller.expect_ways()

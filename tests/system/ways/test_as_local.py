@@ -6,9 +6,8 @@ same lines on machines that have only Python.
 
 import pytest
 
-from records.ways import Way
 from tests.support.clusters.distant_worker import distant_cluster
-from tests.support.clusters.every_way import tier_for
+from tests.support.clusters.every_way import EVERY_WAY, tier_for
 from tests.support.samples import as_local
 from tests.support.tiers import extra, slow
 
@@ -21,7 +20,7 @@ CASES = [
         id=f"{way.value}: {line}",
         marks=tier_for(way) if line in IN_CI else pytest.mark.extra,
     )
-    for way in Way
+    for way in EVERY_WAY
     for line in as_local.ALL_LINES
     if as_local.can_run(way, line)
 ]

@@ -6,7 +6,7 @@ import pytest
 
 from node.futures import LoopFuture
 from node.loop import Loop
-from node.software.missing_programs import SoftwareCheck
+from node.runs.local_runs import LackWatch
 from node.view.worker.view_keeper import CallersView
 from records.ended import Lack
 
@@ -66,7 +66,7 @@ def test_no_begin_is_reused_after_a_denial(view):
 
 class Batch:
     def __init__(self, view, parent_pid=None):
-        self.recorder = SoftwareCheck(bool)
+        self.recorder = LackWatch(bool)
         if parent_pid:
             self.recorder.parent_pid = parent_pid
         view.runs[self] = "job"
