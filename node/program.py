@@ -15,7 +15,7 @@ ON_PATH = "/commands/setup/on_path"  # leoronic_utilities adds it to the PATH
 BYTES_MAX = 32 << 20  # of a version that is distributed; each node holds it in memory
 GZIP_LEVEL = 6  # The default of tarfile, 9, takes twice as long and saves under 1%.
 TOP_FILES = (
-    *("README.md", "leoronic", "leoronic_utilities", "pyproject.toml"),
+    *("CHANGELOG.md", "README.md", "leoronic", "leoronic_utilities", "pyproject.toml"),
     *("comrade.py", "conditions.py", "ghost.py", "net.py", "sandbox.py"),
     "taskqueue.py",
 )

@@ -32,6 +32,7 @@ KNOWN_TO_RELEASE_1_2 = frozenset(
     "ghost.py net.py sandbox.py taskqueue.py cluster commands docs node packaging "
     "python records roles".split()
 )
+DISPENSABLE = frozenset(["CHANGELOG.md"])  # The program works without these.
 
 
 def prepare() -> None:
@@ -75,7 +76,7 @@ def _check_ssl(installer: int) -> None:
 
 def _check_names() -> None:
     names = {path.partition("/")[0] for path in program.list_files()}
-    unknown = sorted(names - KNOWN_TO_RELEASE_1_2)
+    unknown = sorted(names - KNOWN_TO_RELEASE_1_2 - DISPENSABLE)
     if unknown:
         raise Quit(f"version 1.2 cannot install {unknown[0]}; copy the folder by hand")
 

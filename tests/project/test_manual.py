@@ -21,7 +21,7 @@ from tests.support.clusters.nodes import Member
 from tests.support.helpers import CHECKOUT
 from tests.support.manual_examples import GUIDE, JARGON, examples, fenced, normal
 
-PATHS = [CHECKOUT / "README.md", CHECKOUT / "tests/README.md"]
+PATHS = [CHECKOUT / name for name in ("README.md", "CHANGELOG.md", "tests/README.md")]
 PATHS += sorted(CHECKOUT.glob("docs/**/*.md"))
 PAGES = {str(p.relative_to(CHECKOUT)): p.read_text(encoding="utf-8") for p in PATHS}
 README_LINES_MAX = 120

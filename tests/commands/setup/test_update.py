@@ -103,6 +103,7 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_re
     if release is V1_2:  # Its Python clients stay. Later releases remove theirs.
         released = program.list_files(str(first.program))
         expected.update(path for path in released if path.startswith("python/"))
+        expected.remove("CHANGELOG.md")  # It installs only the names that it knows.
     with cluster:
         ghost.start()
         line = cluster.ledger.task("t{}", gated=True) + "; echo {} >{}.out"
