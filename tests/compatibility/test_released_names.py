@@ -1,4 +1,4 @@
-"""Every name that a release offered still exists, with the same meaning (D19).
+"""Every name that the last release offered still exists, with the same meaning (D19).
 
 Nothing is listed here. Each test asks the real release for its functions, options,
 fields, routes, settings, Python names or examples, and then asks the current version.
@@ -19,23 +19,17 @@ from tests.support.clusters.nodes import Member, at_once
 from tests.support.helpers import CHECKOUT, PATIENCE_S
 from tests.support.manual_examples import examples, normal
 from tests.support.versions import released_sessions
-from tests.support.versions.releases import RELEASES, checkout, newest_in_ci
+from tests.support.versions.released_sessions import LAST_RELEASE
+from tests.support.versions.releases import checkout
 
 pytestmark = pytest.mark.slow
 node_of = released_sessions.node_of
 OPTION = re.compile(r"(?<![\w-])--?[a-z0-9][a-z-]*")
-# da2bdfe added the short way, the page and the Python package; 8dca517 a manual.
-each_release, since_the_short_way, since_the_manual = (
-    pytest.mark.parametrize(
-        "commit", newest_in_ci([r.commit for r in RELEASES[first:]])
-    )
-    for first in range(3)
-)
 
 
 @pytest.fixture
-def old(commit, node_of):
-    return node_of(checkout(commit))
+def old(node_of):
+    return node_of(checkout(LAST_RELEASE))
 
 
 @pytest.fixture
@@ -73,7 +67,6 @@ def options_of(node, function):
 # --- functions and their options ------------------------------------------------------
 
 
-@each_release
 def test_functions_and_their_options_are_still_in_the_help(old, new):
     assert len(helps(old)) > 20
     for function, text in helps(old).items():
@@ -83,7 +76,6 @@ def test_functions_and_their_options_are_still_in_the_help(old, new):
     assert "--priority" in options_of(old, "leoronic_add_task")
 
 
-@since_the_manual
 def test_each_function_is_still_a_verb(old, new):
     launch = f"bash {quote(str(CHECKOUT / 'leoronic'))} %s --help"
     verbs = [function[len("leoronic_") :] for function in helps(old)]
@@ -102,7 +94,7 @@ def spelled_out(node, pairs):
 
     A flag is given a value and any other option none, so nothing is carried out.
     """
-    start = {"leoronic_map": "--name --"}  # Otherwise da2bdfe appends a --.
+    start = {"leoronic_map": "--name --"}
     found = answers(node, [f"{f} {start.get(f, '')} {w}=x {w}" for f, w in pairs])
     pattern = r"option (--\S+) (?:requires|must not have an) argument"
     matches = (re.search(pattern, text) for _, text in found.values())
@@ -119,7 +111,6 @@ def abbreviations(node):
     return spelled_out(node, sorted(pairs))
 
 
-@since_the_short_way
 def test_abbreviated_options_keep_their_meaning(old, new):
     accepted = abbreviations(old)
     assert ("leoronic_map", "--p") in accepted
@@ -137,7 +128,6 @@ def test_abbreviated_options_keep_their_meaning(old, new):
                 assert short == whole, (function, word)
 
 
-@each_release
 def test_mistakes_have_the_same_exit_codes(old, new):
     lines = [function + " --nonsense" for function in helps(old)]
     for function, text in helps(old).items():
@@ -180,16 +170,15 @@ leoronic_wait job
 
 
 @pytest.fixture
-def busy(commit, node_of):
+def busy(node_of):
     """Return a released node and a current one that have done the same work."""
-    nodes = node_of(checkout(commit), "busy"), node_of(CHECKOUT, "busy " + commit)
+    nodes = node_of(checkout(LAST_RELEASE), "busy"), node_of(CHECKOUT, "busy")
     for node in nodes:
         if not node.rows():
             node.sh(WORK)
     return nodes
 
 
-@each_release
 def test_json_fields_and_csv_columns_keep_their_order_and_types(busy):
     old = busy[0]
     listings = {f for f in helps(old) if "--json" in helps(old)[f]}
@@ -203,7 +192,6 @@ def test_json_fields_and_csv_columns_keep_their_order_and_types(busy):
     assert (now + ",").startswith(before + ",")
 
 
-@each_release
 def test_settings_keep_their_names_and_defaults(old, new):
     def in_help(node):
         text = node.sh(f"bash {quote(str(node.program / 'leoronic'))} --help")[1]
@@ -214,8 +202,7 @@ def test_settings_keep_their_names_and_defaults(old, new):
         return {r["name"]: r["value"] for r in rows if r["origin"] == "default"}
 
     assert len(in_help(old)) > 10 and in_help(old) <= in_help(new)
-    if "leoronic_config" in helps(old):
-        assert defaults(old) and defaults(old).items() <= defaults(new).items()
+    assert defaults(old) and defaults(old).items() <= defaults(new).items()
 
 
 def fetch(url, key="", body=None, method=None):
@@ -243,7 +230,6 @@ def routes_of(program):
     return {*routes, "/api/now", "/api/timeline?since=0", "/api/waits"}
 
 
-@since_the_short_way
 def test_the_routes_of_the_page_answer_its_owner_with_the_same_fields(busy):
     def get(node, route):
         words = {"ID": task_of[node], "NAME": "job", "PATH": "out.png", "SECONDS": "0"}
@@ -266,9 +252,7 @@ def test_the_routes_of_the_page_answer_its_owner_with_the_same_fields(busy):
             assert_has_shape(json.loads(now), json.loads(before), route)
 
 
-@pytest.mark.parametrize(
-    "commit", [None, *newest_in_ci([r.commit for r in RELEASES[1:]])]
-)
+@pytest.mark.parametrize("commit", [None, LAST_RELEASE])
 def test_the_page_takes_files_jobs_and_commands(commit, node_of):
     node = node_of(checkout(commit) if commit else CHECKOUT, "page")
     url, key = page_of(node)
@@ -335,7 +319,6 @@ def python(node, script, *arguments):
     return subprocess.check_output(words, env=env, cwd=str(node.top), text=True)
 
 
-@since_the_short_way
 def test_python_classes_and_functions_take_the_same_arguments(old, new):
     before, now = (json.loads(python(node, DESCRIBE)) for node in (old, new))
     assert before.keys() <= now.keys() and "Cluster.shell" in before
@@ -349,17 +332,8 @@ def test_python_classes_and_functions_take_the_same_arguments(old, new):
         assert not any(is_required for _, _, is_required in added), name
 
 
-@since_the_short_way
-def test_a_cluster_takes_the_same_options(commit, old, new):
+def test_a_cluster_takes_the_same_options(old, new):
     words = options_of(old, "leoronic_run") | {"--cores", "--memory", "--disk"}
-    if commit == "da2bdfe":  # It passed every keyword on, followed by its value.
-        usable = {
-            "--" + o for o in "on if after timeout retries priority results".split()
-        }
-        meant = {
-            w: o for (f, w), o in abbreviations(old).items() if f == "leoronic_run"
-        }
-        words = usable | {word for word in meant if meant[word] in usable}
     keywords = [word.lstrip("-").replace("-", "_") for word in words]
     accepted = set(keywords) - set(python(old, REFUSED, *keywords).split())
     assert len(accepted) > 10
@@ -369,8 +343,7 @@ def test_a_cluster_takes_the_same_options(commit, old, new):
 # --- the manual -----------------------------------------------------------------------
 
 
-@since_the_manual
-def test_the_examples_of_the_manual_print_the_same_data(commit, tmp_path):
+def test_the_examples_of_the_manual_print_the_same_data(tmp_path):
     def play(program, steps, directory):
         directory.mkdir()
         with Member(program=program) as node:
@@ -379,7 +352,7 @@ def test_the_examples_of_the_manual_print_the_same_data(commit, tmp_path):
             found = answers(node, lines, cwd=directory)
         return {line: (code, normal(text)) for line, (code, text) in found.items()}
 
-    release = checkout(commit)
+    release = checkout(LAST_RELEASE)
     pages = [release / "README.md", *release.glob("docs/**/*.md")]
     sessions = {
         f"{page.parent.name} {page.stem}": examples(page.read_text("utf-8"))

@@ -133,7 +133,7 @@ def test_a_named_pool_reuses_finished_calls_and_joins_unfinished_ones(three, tmp
 
 
 @pytest.mark.slow
-def test_the_package_of_an_earlier_release_still_works(script, tmp_path):
+def test_the_package_of_the_last_release_still_works(script, tmp_path):
     text = """
 from leoronic import Cluster
 
@@ -146,7 +146,7 @@ if __name__ == "__main__":
         print(list(pool.map(copy, [1, 2])), type(pool.submit(copy, None).exception()))
 """
     (tmp_path / "in").write_text("ab")
-    found = script(text, program=releases.checkout("da2bdfe"))
+    found = script(text, program=releases.checkout(releases.RELEASES[-1].commit))
     assert found == "[2, 4] <class 'TypeError'>\n"
     assert (tmp_path / "out2").read_text() == "abab"
 

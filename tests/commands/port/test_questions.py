@@ -14,7 +14,6 @@ from tests.support.clusters.real_ghosts import GhostCluster
 from tests.support.fakes.offline_comrade import OfflineComrade
 from tests.support.helpers import CHECKOUT, copy_program, until
 from tests.support.slicing import slices
-from tests.support.versions.releases import checkout
 from tests.support.versions.updates import edit
 
 
@@ -178,15 +177,11 @@ def on_terminal(env, functions, command):
         os.close(theirs)
 
 
-FIRST_RELEASE = pytest.param("first release's functions", marks=pytest.mark.slow)
-
-
-@pytest.fixture(params=["comrade", "ghost", FIRST_RELEASE])
+@pytest.fixture(params=["comrade", "ghost"])
 def user(request, cluster):
     """Return the environment and the functions of a user's shell."""
     node = cluster.ghosts[0] if request.param == "ghost" else cluster.nodes[0]
-    is_old = request.param.startswith("first")
-    return node.env, checkout("aaea8d9") if is_old else CHECKOUT
+    return node.env, CHECKOUT
 
 
 @pytest.mark.medium

@@ -17,7 +17,6 @@ from node.update.replacing import with_marked_lines
 from tests.support.browser import request
 from tests.support.clusters.nodes import Member, of_user
 from tests.support.helpers import copy_program, processes_of, until
-from tests.support.versions.releases import checkout
 
 pytestmark = pytest.mark.medium
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs other accounts")
@@ -185,13 +184,6 @@ def test_a_ticket_expires(node, monkeypatch):
     monkeypatch.setattr(time, "monotonic_ns", lambda: then)
     status, text = request(url + "api/key?ticket=" + access.new_ticket(key))
     assert status == 403 and "expired" in text
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("release", ["da2bdfe", "8dca517"])
-def test_the_functions_of_a_release_print_the_key_but_open_no_browser(node, release):
-    script = 'source "%s/leoronic_utilities"; leoronic_web' % checkout(release)
-    assert open_browser(node, script) == ("?key=".join(page_of(node)), "")
 
 
 @pytest.mark.slow

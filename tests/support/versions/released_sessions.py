@@ -9,7 +9,7 @@ from tests.support.clusters.nodes import Member
 from tests.support.helpers import CHECKOUT
 from tests.support.versions.releases import RELEASES
 
-COMMITS = [release.commit for release in RELEASES]
+LAST_RELEASE = RELEASES[-1].commit
 SEPARATOR = "--- exit code "
 PRELUDE = r"""
 source "$FUNCTIONS/leoronic_utilities"
@@ -36,36 +36,23 @@ class Step(NamedTuple):
 
 class Session(NamedTuple):
     title: str
-    releases: List[str]
     steps: List[Step]
 
 
 def read_sessions():
     text = (CHECKOUT / "tests/compatibility/released_face.txt").read_text()
     for block in text.split("\n## ")[1:]:
-        heading, *lines = block.strip().split("\n")
-        title, _, offered_by = heading.rstrip("]").partition(" [")
+        title, *lines = block.strip().split("\n")
         steps = []
         for line in lines:
             if line.startswith("$ "):
                 steps.append(Step(line[2:], []))
             else:
                 steps[-1].expected.append(line)
-        yield Session(title, offered_by.split() or COMMITS, steps)
-
-
-def on_releases(sessions):
-    """Return a test's parameters: each session with each release that offered it."""
-    return [
-        pytest.param(release, session, id=f"{release}: {session.title}")
-        for release in COMMITS
-        for session in sessions
-        if release in session.releases
-    ]
+        yield Session(title, steps)
 
 
 SESSIONS = list(read_sessions())
-CURRENT = [each for each in SESSIONS if not each.title.startswith("formerly")]
 
 
 @pytest.fixture(scope="module")

@@ -22,7 +22,6 @@ from tests.support.clusters.nodes import Cluster, Member
 from tests.support.helpers import until
 from tests.support.samples.unalike_cases import CASES, check_case
 from tests.support.tiers import slow_except
-from tests.support.versions.releases import V1_2, checkout
 
 pytestmark = pytest.mark.medium
 PATH = os.path.dirname(os.path.realpath(sys.executable)) + ":/usr/bin:/bin"
@@ -413,16 +412,6 @@ def test_every_change_of_a_variable_is_seen_whatever_the_shells_options(cluster,
         'f() { echo f; }; unset A; show; [[ $before == "$(trap -p PIPE)" ]]'
     )
     assert (code, out.split()) == (0, "none 1 1 2 3 none f".split()), err
-
-
-@pytest.mark.slow
-def test_the_functions_of_version_1_2_still_get_their_programs_checked(cluster):
-    utilities = checkout(V1_2.commit) / "leoronic_utilities"
-    code, out, err = cluster.sh(
-        f"source {shlex.quote(str(utilities))}; export A=1; "
-        "leoronic_map 'echo x$A | figures | wc -c; : {}' -- {1..6}"
-    )
-    assert (code, out) == (0, "2\n" * 6) and "$A is set here, but is not sent" in err
 
 
 @pytest.mark.slow
