@@ -27,7 +27,7 @@ from leoronic.shared.task_options import OUTCOME, TASK_OPTIONS
 from records.digests import is_in_place, unsalted
 from records.needs import LargeData, Needs, StartTime, Workspace
 from records.record import UNFINISHED, Record, State
-from records.submitter import Submitter
+from records.submitter import USUAL, Submitter
 from records.ways import Way, way_of
 
 READ_TOGETHER = 200  # tasks, whose results are read in one step
@@ -340,7 +340,8 @@ def _ran_at_home(record: Record) -> bool:
 def _lasting(submitter: Submitter | None) -> Submitter:
     """Return what a new shell must not change: options, and the variables in use."""
     given = submitter or Submitter()
-    return Submitter(programs=given.programs, variables_read=given.variables_read)
+    programs = given.programs or USUAL  # Formats up to 7 store ANY for no option.
+    return Submitter(programs=programs, variables_read=given.variables_read)
 
 
 def _meaning(needs: Needs) -> object:

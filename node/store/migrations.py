@@ -10,9 +10,10 @@
                the task's directory
     format 6   records may have more fields
     format 7   records may have more fields
+    format 8   records may have more fields, and direct runs
 
 Format 2 gets the tables of format 3 in one transaction. The records and manifests of
-formats 3 to 6 are read as they are, so only the number changes, before anything new is
+formats 3 to 7 are read as they are, so only the number changes, before anything new is
 written. A format 1 database is *imported* into the current one (format1_import.py),
 because by then there may be tasks in both.
 

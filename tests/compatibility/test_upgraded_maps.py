@@ -9,7 +9,7 @@ from tests.support.clusters.every_way import Caller
 from tests.support.clusters.large_data import SMALL_LIMIT, library
 from tests.support.clusters.user_cluster import user_cluster
 from tests.support.versions.released_state import upgrade_machines
-from tests.support.versions.releases import SINCE_1_5, checkout, newest_in_ci
+from tests.support.versions.releases import SINCE_1_5, V1_5, checkout, newest_in_ci
 
 
 @pytest.mark.slow
@@ -28,5 +28,7 @@ def test_its_log_and_its_own_results_are_no_changes(release):
             assert (ann.folder / name).read_bytes() == data + b"x\n"
         job = ann.node.rows()[0]["name"]
         report = ann.sh("leoronic_why " + job)[2]
-        assert "first task's command: bash convert.sh a" in report, report
+        has_template = release is not V1_5
+        shown = "command: bash convert.sh" + ("\n" if has_template else " a")
+        assert shown in report, report
         assert "3 tasks: 3 done" in report and "ran for" in report

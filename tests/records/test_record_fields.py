@@ -12,7 +12,7 @@ from tests.support.versions.updates import Ghost, edit
 
 # Older nodes set aside a record with any other field or phase. So if this changes after
 # a release, raise PROTOCOL and FORMAT in node/version.py, and here.
-PROTOCOL_AND_FORMAT = 14, 7
+PROTOCOL_AND_FORMAT = 15, 8
 FIELDS = {
     "Record": "k o by who at id label re home c n del gu up free stop got fail fails "
     "disks lost won waits map to val runs",

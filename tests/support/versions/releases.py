@@ -27,8 +27,8 @@ class Release(NamedTuple):
 
 
 V1_2, V1_3 = Release("8dca517", 3), Release("8d4505f", 4)
-V1_4, V1_5 = Release("9641c83", 5), Release("95e823a", 6)
-RELEASES = (Release("aaea8d9", 1), Release("da2bdfe", 2), V1_2, V1_3, V1_4, V1_5)
+V1_4, V1_5, V1_6 = Release("9641c83", 5), Release("95e823a", 6), Release("986b9a5e", 7)
+RELEASES = (Release("aaea8d9", 1), Release("da2bdfe", 2), V1_2, V1_3, V1_4, V1_5, V1_6)
 SINCE_1_2 = RELEASES[RELEASES.index(V1_2) :]  # They have jobs and `update`.
 SINCE_1_3 = RELEASES[RELEASES.index(V1_3) :]  # They have views.
 SINCE_1_5 = RELEASES[RELEASES.index(V1_5) :]  # They read inputs in place.
