@@ -382,6 +382,8 @@ class Selector:
             if os.path.lexists(os.path.join(self.tree.top, mention.path)):
                 self.listed_outside[mention] = None
             return
+        if mention.path.startswith("/"):  # In a copy, it would lead out.
+            self.listed_outside[Mention(self.tree.top)] = None
         if self._may_exist(location):
             self._add_location(choice, location, mention)
 

@@ -6,7 +6,7 @@ from commands.adding.enqueue import add_and_print_ids
 from commands.adding.options import Options
 from commands.port.call import Call
 from commands.submit.notifying import Notification
-from commands.submit.steps import build_single
+from commands.submit.steps import announce_left_out, build_single
 
 
 async def add(call: Call) -> None:
@@ -19,6 +19,7 @@ async def add(call: Call) -> None:
     notification = Notification(call, options)
     built = await build_single(call, options)
     if built is not None:
+        announce_left_out(call, built, options.name)
         with notification:
             await notification.arrange(built.tasks, built.tasks[0].label)
             await add_and_print_ids(call, built.tasks)

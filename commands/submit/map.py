@@ -24,7 +24,7 @@ from commands.submit.building import BuiltTasks
 from commands.submit.notifying import Notification
 from commands.submit.preparing import PreparedCall, home_of, prepare
 from commands.submit.resuming import Continuation, EarlierTasks
-from commands.submit.steps import announce, print_dry_run
+from commands.submit.steps import announce, announce_left_out, print_dry_run
 from commands.tasks import wait
 from commands.tasks.redelivery import prepare_to_continue
 from node.contents.delivery_notes import backup_in
@@ -77,6 +77,8 @@ async def map_(call: Call) -> int:
         if "--dry-run" in options:
             await print_dry_run(call, built, places)
             return 0
+        if places and "--no-wait" in options:
+            announce_left_out(call, built, Label(label).name)
         del places
         is_leaving = any(each in options for each in ("--notify", "--no-wait", "--at"))
         with resuming.attending(call), _staying(call, label, not is_leaving):

@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Iterable
 
 from commands.adding.options import Options
+from commands.following import reasons
 from commands.following.causes import SIDE_BY_SIDE_ADVICE
+from commands.following.held_machines import left_out_message
 from commands.inputs import report
 from commands.port.call import Call
 from commands.submit import building, machine_check, values
@@ -13,7 +15,7 @@ from commands.submit.building import BuiltTasks
 from node.remembered import Remembered
 from node.view.places import is_nodes
 from records.needs import NO_NEEDS
-from records.record import NewTask
+from records.record import NewTask, Record, State
 from records.submitter import SIDE_BY_SIDE
 from records.ways import Way, asks_for_nodes_programs
 
@@ -79,6 +81,20 @@ async def announce(call: Call, built: BuiltTasks) -> None:
     ):
         if set(machine_check.ways_of(call.core, needs)) - {home}:
             call.err(report.outside_warning(staying))
+
+
+def announce_left_out(call: Call, built: BuiltTasks, job: str) -> None:
+    """For a call that does not wait: name the idle machines that its tasks need."""
+    core = call.core
+    task = Record()
+    task.needs = built.tasks[0].needs
+    left_out = reasons.left_out(core, task)
+    others = (w for w in core.scheduler.workers.values() if w not in left_out)
+    cores = sum(worker.free().cores for worker in others if worker.is_open)
+    if left_out and core.queue.counts[State.WAITING] + len(built.tasks) > cores:
+        names = sorted(worker.name for worker in left_out)
+        if call.is_news(f"{names} are left out"):
+            call.err(left_out_message(names, job or "ID"))
 
 
 def _announce_inputs(call: Call, built: BuiltTasks) -> None:

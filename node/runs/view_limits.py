@@ -18,7 +18,7 @@ from node.contents.delivery_notes import abridged
 from node.contents.filesystem import status_of
 from node.running.interfaces import FinishedRun
 from node.view.directory_index import Scope
-from node.view.places import is_nodes
+from node.view.places import SCRATCH, is_nodes, is_within_any
 from records.ended import Lack, Void
 from records.ways import Way
 
@@ -68,8 +68,12 @@ def as_last_resort(void: Void, run: FinishedRun, scope: Scope) -> Void:
 
 def _written(scope: Scope, since_ns: int) -> str:
     """Return a path outside that is spelled out and has changed, or ''."""
-    for path in (*scope.written, *scope.named, *scope.spelled):
-        now = None if is_nodes(path) else status_of(path)
+    for path in filter(_is_users, (*scope.written, *scope.named, *scope.spelled)):
+        now = status_of(path)
         if now is not None and is_touched_since(now, since_ns):
             return path
-    return next((p for p in scope.named if not (is_nodes(p) or status_of(p))), "")
+    return next((p for p in scope.named if _is_users(p) and not status_of(p)), "")
+
+
+def _is_users(path: str) -> bool:
+    return not is_nodes(path) or is_within_any(os.path.dirname(path), SCRATCH)

@@ -20,14 +20,21 @@ def lan():
         yield started
 
 
-@pytest.mark.parametrize("name", CASES)
-def test_a_job_has_the_results_of_a_local_loop(lan, name):
+@pytest.mark.parametrize(
+    "name, programs",
+    [
+        *((name, "") for name in CASES),
+        *((name, "any") for name in CASES if CASES[name].message is not None),
+    ],
+)
+def test_a_job_has_the_results_of_a_local_loop(lan, name, programs):
     case, first = CASES[name], lan.first
     requires.programs(*case.needs)
-    top = first.folder(f"case {list(CASES).index(name)}")
-    rows = check_case(case, first, top, first.uid, builds_differ=True)
+    top = first.folder(f"case {list(CASES).index(name)}{programs}")
+    rows = check_case(case, first, top, first.uid, programs)
     machines = {row["node"] for row in rows}
-    assert machines == ({"old1"} if case.message else {"old1", "old2", "old3"})
+    is_shared = programs and not case.message
+    assert machines == ({"old1", "old2", "old3"} if is_shared else {"old1"})
 
 
 def test_the_old_machines_are_what_they_claim_to_be(lan):

@@ -85,7 +85,7 @@ class TestRealJobs:
         case, first = CASES[name], lan.first
         requires.programs(*case.needs)
         top = first.folder(f"case {list(CASES).index(name)}")
-        rows = check_case(case, first, top, first.uid, in_views=True)
+        rows = check_case(case, first, top, first.uid)
         assert {row["node"] for row in rows} <= {"old2", "old3"}
 
 

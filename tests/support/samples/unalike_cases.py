@@ -1,12 +1,14 @@
 """Jobs whose results must equal a local loop's, though most machines cannot run them.
 
-Each case has files, a line that prepares the directory and the shell, and a map. The
-lab runs all of them on a real Debian 11. CI runs those that need no large package.
+Each case has files, a line that prepares the directory and the shell, and a map. By
+default, a machine without views gets none of them. With --programs any, it gets those
+whose line names nothing that it lacks. The lab runs all of them on a real Debian 11. CI
+runs those that need no large package.
 """
 
 import os
 from pathlib import Path
-from typing import Mapping, NamedTuple, Sequence
+from typing import Mapping, NamedTuple, Optional, Sequence
 
 
 class Case(NamedTuple):
@@ -15,9 +17,10 @@ class Case(NamedTuple):
     files: Mapping[str, str] = {}
     setup: str = ""
     needs: Sequence[str] = ()  # programs that the first machine must have
-    message: str = ""  # part of the message about the old machines; '' if they work
+    # With --programs any: a part of the message about the old machines, '' if they
+    # work, or None if only the user could know that they do not.
+    message: Optional[str] = ""
     is_for_lab: bool = False
-    is_standard: bool = False  # It calls only tools whose builds get no message.
 
 
 NUMPY = "/usr/bin/f2py3"  # comes with the numpy of the system's Python
@@ -83,15 +86,11 @@ CASES = {
         "p=$(echo serugif | rev); $p {} 2>&- | wc -w",
         "*.txt",
         setup=TEXTS,
-        message="lack figures",
+        message=None,
     ),
     **{
         f"a script in {language}": Case(
-            f"./{name} {{}} | tee {{.}}.n",
-            "*.txt",
-            {name: text},
-            TEXTS,
-            message="lack figures",
+            f"./{name} {{}} | tee {{.}}.n", "*.txt", {name: text}, TEXTS, message=None
         )
         for language, (name, text) in HIDDEN.items()
     },
@@ -99,13 +98,13 @@ CASES = {
         "sh count.sh {} >{.}.n",
         "*.txt",
         setup=TEXTS + "; echo \"'$(type -P figures)' \\$1 2>&- | wc -w\" >count.sh",
-        message="figures",
+        message=None,
     ),
     "an exported function": Case(
         "count {}",
         "*.txt",
         setup=TEXTS + "; count() { figures $1 2>&- | wc -w; }; export -f count",
-        message="lack figures",
+        message=None,
     ),
     "an active venv": Case(
         "python s.py {}",
@@ -117,7 +116,7 @@ CASES = {
         "sh s.sh {}",
         files={"s.py": OPTIONAL, "s.sh": "python3 s.py $1\n"},
         setup=VENV + "; . .venv/bin/activate",
-        message="lack the environment",
+        message=None,
     ),
     "a venv that the line activates": Case(
         ". .venv/bin/activate; python3 s.py {}",
@@ -141,10 +140,7 @@ CASES = {
     # The old machines can do these.
     "plain programs": Case("gzip -nk {} && wc -c <{}.gz", "*.txt", setup=TEXTS),
     "plain programs beside an active venv": Case(
-        "sort -r {}",
-        "*.txt",
-        setup=f"{TEXTS}; {VENV}; . .venv/bin/activate",
-        is_standard=True,
+        "sort -r {}", "*.txt", setup=f"{TEXTS}; {VENV}; . .venv/bin/activate"
     ),
     "a script that takes the branch without the program": Case(
         "sh s.sh {}", files={"s.sh": "[ $1 -lt 99 ] || figures $1\necho $1\n"}
@@ -157,7 +153,6 @@ CASES = {
     "exported variables": Case(
         'cat "$LIST" $DATA/2.txt; echo $((FACTOR * {})); date -d @0',
         setup=TEXTS + "; export LIST=3.txt DATA=. FACTOR=4 TZ=XYZ-3",
-        is_standard=True,
     ),
     # These need what a real old system lacks.
     "ImageMagick": Case(
@@ -226,7 +221,7 @@ CASES = {
         },
         setup="cc -o seven seven.c",
         needs=["cc"],
-        message="which seven needs",
+        message=None,
         is_for_lab=True,
     ),
     "a script that ignores a program built here": Case(
@@ -242,18 +237,24 @@ CASES = {
             "s.py": "import sys, time\nprint(sys.version_info[:2], flush=True)\n"
             "time.sleep(0.3)\nprint(int(sys.argv[1]).bit_count())\n"
         },
-        message="(Debian 11 on x86_64)",
+        message=None,
         is_for_lab=True,
     ),
     "a script for a package of the system's Python": Case(
         "python3 -c 'import numpy, sys; print(numpy.float32(sys.argv[1]) / 3)' {}",
         needs=[NUMPY],
-        message="No module named 'numpy'",
+        message=None,
         is_for_lab=True,
     ),
 }
 
-SLOW_COPY = "no other comrade confirmed it in time"  # said of the add, on a busy disk
+# Said of a slow job, of new files outside the directory, and of an add on a busy disk.
+ROUTINE = (
+    " sends ",
+    "leaves out",
+    "__pycache__",
+    "no other comrade confirmed it in time",
+)
 # The same line, with the values substituted as in a map.
 LOCAL_LOOP = r"""
 line=${line//'{}'/'"$1"'} line=${line//'{.}'/'"$2"'}
@@ -261,12 +262,8 @@ for value in "$@"; do bash -c "$line" - "$value" "${value%.*}" || exit; done
 """
 
 
-def check_case(case, first, top, owner=None, in_views=False, builds_differ=False):
-    """Run a case as a local loop and as a map, and compare. Return the job's rows.
-
-    With `in_views`, every machine can run the job, so no message may say otherwise.
-    With `builds_differ`, machines that run it must be said to use their own programs.
-    """
+def check_case(case, first, top, owner=None, programs=""):
+    """Run a case as a local loop and as a map, and compare. Return the job's rows."""
     outcomes = []
     for side, script in ("local", LOCAL_LOOP), ("map", 'leoronic_map "$line" -- "$@"'):
         directory = top / side / "work"
@@ -282,7 +279,7 @@ def check_case(case, first, top, owner=None, in_views=False, builds_differ=False
         code, out, err = first.sh(
             f"line=$LINE; unset LINE; {begin}{script}",
             cwd=directory,
-            env={"LINE": case.line},
+            env={"LINE": case.line, "LEORONIC_PROGRAMS": programs},
         )
         assert code == 0, err.decode()
         assert side == "map" or not err, err.decode()
@@ -291,13 +288,9 @@ def check_case(case, first, top, owner=None, in_views=False, builds_differ=False
     about_machines = [
         line
         for line in err.decode().splitlines()
-        if " sends " not in line and SLOW_COPY not in line
+        if not any(text in line for text in ROUTINE)
     ]
-    if in_views:  # New files outside the directory, such as bytecode, are listed.
-        about_machines = [line for line in about_machines if "__pycache__" not in line]
-    message = "" if in_views else case.message
-    if builds_differ and not (message or case.is_standard):
-        message = "which differs from yours"
+    message = case.message if programs == "any" else ""
     assert len(about_machines) == bool(message), err.decode()
     assert message in "".join(about_machines)
     rows = first.rows()

@@ -2,7 +2,8 @@
 
 The old machines, a comrade and a ghost, see neither the user's directories nor the
 folder with the program `figures`. They claim another release, and the ghost another
-architecture too. The user's shell is on `laptop`. There are no views.
+architecture too. The user's shell is on `laptop`. There are no views, and the shell
+has LEORONIC_PROGRAMS=any unless a test unsets it.
 """
 
 import json
@@ -82,7 +83,7 @@ class Unalike(Cluster):
         """Run a script in a new directory; return its exit code, stdout and stderr."""
         self.laptop.call("leoronic_clean")
         self.ledger.path.write_text("")
-        env = {"LEDGER": str(self.ledger.path), **more.pop("env", {})}
+        env = {"LEDGER": str(self.ledger.path), "LEORONIC_PROGRAMS": "any"}
         code, out, err = self.laptop.sh(script, cwd=self.directory(), env=env, **more)
         # This note only says that a busy machine took over 2 s to copy the task.
         lines = err.decode().splitlines(True)
@@ -99,6 +100,7 @@ class Unalike(Cluster):
         )
 
 
+USUAL = "unset LEORONIC_PROGRAMS; "
 STARTED = 'echo $LEORONIC_NODE >>"$LEDGER"; '
 
 
@@ -117,9 +119,11 @@ def messages(err):
 
 @pytest.mark.parametrize("name", slow_except(NAMES, *QUICK_NAMES))
 def test_a_job_has_the_results_of_a_local_loop(cluster, name):
-    rows = check_case(CASES[name], cluster.laptop, cluster.directory())
+    case = CASES[name]
+    programs = "" if case.message is None else "any"
+    rows = check_case(case, cluster.laptop, cluster.directory(), programs=programs)
     machines = {row["node"] for row in rows}
-    assert machines == {"laptop"} if CASES[name].message else machines & OLD
+    assert machines & OLD if case.message == "" else machines == {"laptop"}
 
 
 # --- programs -------------------------------------------------------------------------
@@ -186,23 +190,12 @@ def test_a_program_that_only_another_machine_has_runs_there(tmp_path):
 
 
 def test_a_sent_executable_runs_only_on_its_architecture(cluster):
-    setup = "cp \"$(type -P echo)\" say; echo './s?y $1 2>&- | wc -c' >hide.sh; "
-    for line, expected in ("./say {}", "1\n"), ("sh hide.sh {}", "2\n"):
-        code, out, err = cluster.sh(setup + f"leoronic_map '{line}' -- 1 1 1 1 1 1")
-        assert (code, out) == (0, expected * 6), err
-        assert "old2 lacks the architecture" in err
-        assert {row["node"] for row in cluster.laptop.rows()} == {"laptop", "old1"}
+    setup = 'cp "$(type -P echo)" say; '
+    code, out, err = cluster.sh(setup + "leoronic_map './say {}' -- 1 1 1 1 1 1")
+    assert (code, out) == (0, "1\n" * 6) and "old2 lacks the architecture" in err
+    assert {row["node"] for row in cluster.laptop.rows()} == {"laptop", "old1"}
     code, _, err = cluster.sh(setup + "leoronic_run --on old2 cksum say")
     assert code == 0, err  # As data, it goes anywhere.
-
-
-def test_an_executable_that_an_earlier_task_has_made_is_noticed_too(cluster):
-    code, out, err = cluster.sh(
-        "leoronic_add --name build --on laptop 'cp $(type -P echo) say' >/dev/null; "
-        "leoronic_map --after build './say {} 2>&- | wc -c' -- 1 1 1 1 1 1"
-    )
-    assert (code, out) == (0, "2\n" * 6), err
-    assert "old2" not in {row["node"] for row in cluster.laptop.rows()}
 
 
 def test_nodes_report_their_architecture_and_have_it_as_a_tag(cluster):
@@ -215,50 +208,55 @@ def test_nodes_report_their_architecture_and_have_it_as_a_tag(cluster):
 
 
 @pytest.mark.parametrize("option", ["--on old1", "--if 'worker:is old1'"])
-def test_a_named_machine_is_used_as_it_is_and_a_missing_program_is_reported(
-    cluster, option
-):
+def test_a_named_machine_is_used_as_it_is(cluster, option):
     line = f"leoronic_run {option} 'type -p figures; figures </dev/null | wc -l'"
-    code, out, err = cluster.sh(line)
-    assert (code, out) == (0, "0\n")
-    assert "the result may be wrong: old1 lacks figures, which this machine has" in err
+    assert cluster.sh(line)[:2] == (0, "0\n")
 
 
 @pytest.mark.parametrize("option", ["--everywhere", "--no-send --on old"])
 def test_everywhere_and_no_send_use_the_nodes_as_they_are(cluster, option):
     line = f"export N=1; leoronic_run {option} 'type -p figures; echo \"[$N]\"'"
     code, out, err = cluster.sh(line)
-    assert code == 0 and "[]" in out and "[1]" not in out and "stubs" not in out
+    assert code == 0 and "[]" in out and "[1]" not in out
     assert "$N is set here, but is not sent" in err
 
 
-def test_programs_mine_uses_no_other_machine(cluster):
-    code, out, _ = cluster.sh("leoronic_map --programs mine 'hostname; : {}' -- {1..8}")
-    assert (code, out) == (0, "laptop\n" * 8)
-    code, _, err = cluster.sh("leoronic_run --programs yours true")
-    assert code == 2 and "Write mine or node" in err
-    assert cluster.sh("leoronic_run --p 1 --pr 2 --pri 3 true")[0] == 0
+@pytest.mark.parametrize(
+    "start", [USUAL + "leoronic_map", "leoronic_map --programs mine"]
+)
+def test_without_any_no_other_machine_is_used(cluster, start):
+    assert cluster.sh(start + " 'hostname; : {}' -- {1..8}") == (0, "laptop\n" * 8, "")
 
 
-# --- void and checked runs ------------------------------------------------------------
+def test_a_wrong_choice_of_programs_is_refused(cluster):
+    for start in "leoronic_run --programs yours", "LEORONIC_PROGRAMS=all leoronic_run":
+        code, _, err = cluster.sh(start + " true")
+        assert code == 2 and re.search("Write any.*mine.*node", err)
 
 
-def test_a_void_run_stops_before_it_acts_on_the_error_and_why_shows_it(cluster):
-    script = f'trap "" TERM; figures </dev/null 2>&-; {STARTED}'
-    code, out, err = cluster.sh(
-        f"echo '{script}' >s.sh; leoronic_map --name job 'sh s.sh {{}}' -- {{1..6}}; "
-        "leoronic_why job"
+@pytest.mark.slow
+def test_a_job_that_would_gain_names_the_machines_that_it_leaves_out(cluster):
+    code, _, err = cluster.sh(
+        USUAL + "leoronic_map --name job 'sleep 1; : {}' -- {1..9}"
     )
-    assert (code, cluster.starts()) == (0, ["laptop"] * 6), err
-    assert "a run on old1 was void: that machine lacks figures" in out
-
-
-def test_a_script_that_resets_its_path_is_noticed_by_its_error_message(cluster):
-    code, out, err = cluster.sh(
-        'echo "PATH=$PATH; echo x | figures | wc -l" >s.sh; '
-        "leoronic_map 'sh s.sh {}' -- {1..6}"
+    assert (code, messages(err)[0]) == (
+        0,
+        "leoronic: the job leaves out old1, old2, where your programs cannot run. "
+        "To use those installed there, add --programs any, or type: leoronic_release job",
     )
-    assert (code, out) == (0, "1\n" * 6), err
+
+
+def test_a_job_waits_for_its_drained_machine_until_it_is_released(cluster):
+    code, out, err = cluster.sh(
+        USUAL + "leoronic_drain; leoronic_add --name job 'hostname | cut -c-3' >&2; "
+        "leoronic_why job | grep -c 'leoronic_release job'; leoronic_release job; "
+        "leoronic_wait job; leoronic_undrain >&2; leoronic_get_output job"
+    )
+    assert (code, out.split()[-2:]) == (0, ["1", "old"]), err
+    assert "the job leaves out old1, old2" in err
+
+
+# --- checked failures -----------------------------------------------------------------
 
 
 @pytest.mark.slow
@@ -277,30 +275,42 @@ def test_output_that_cannot_be_taken_back_fails_the_call(cluster):
     assert "the output is wrong" in err and "leoronic_get_output job" in err
 
 
-def test_without_retries_nothing_runs_twice_and_the_cause_is_reported(cluster):
-    code, _, err = cluster.sh(
-        f"echo '{STARTED}figures </dev/null | wc -l >$1.n' >s.sh; "
-        "leoronic_map --retries 0 'sh s.sh {}' -- {1..6}; code=$?; cat *.n; exit $code"
-    )
+def test_without_retries_nothing_runs_twice_and_the_message_says_so(cluster):
+    line = shlex.quote(STARTED + PICKY)
+    code, _, err = cluster.sh(f"leoronic_map --retries 0 {line} -- {{1..6}}")
     assert code == 1 and len(cluster.starts()) == 6
-    (cause,) = [line for line in messages(err) if "(exit 127)" in line]
-    assert "the machine lacks figures. Install it there, or drop --retries 0" in cause
+    assert "too old. It was not checked on laptop, since it has --retries 0" in err
     failed = [row for row in cluster.laptop.rows() if row["state"] == "failed"]
     assert {row["node"] for row in failed} <= OLD
+
+
+def test_a_time_out_that_only_other_machines_reach_does_not_count(cluster):
+    line = "grep -q ID=old /etc/os-release && sleep 60; echo {}"
+    code, out, err = cluster.sh(f"leoronic_map --timeout 1 '{line}' -- {{1..6}}")
+    assert (code, out.split()) == (0, list("123456")), err
+    assert {row["node"] for row in cluster.laptop.rows()} == {"laptop"}
+
+
+def test_a_failure_counts_at_once_if_the_callers_machine_is_drained(cluster):
+    code, _, err = cluster.sh(
+        f"leoronic_drain; leoronic_map {shlex.quote(PICKY)} -- 1; code=$?; "
+        "leoronic_undrain; exit $code"
+    )
+    assert code == 1 and "not checked on laptop, since that could not take it" in err
 
 
 def test_a_failure_that_the_system_causes_is_checked_and_costs_only_a_message(cluster):
     code, out, err = cluster.sh(f"leoronic_map {shlex.quote(PICKY)} -- {{1..12}}")
     assert (code, out.split()) == (0, [str(n) for n in range(1, 13)]), err
-    assert all("the job works on laptop but fails on old" in m for m in messages(err))
-    assert "(Old 1 on " in err and err.endswith("too old\n")
+    moved = "succeeded on laptop, so it got no more of the job: too old"
+    assert all(message.endswith(moved) for message in messages(err))
     assert "all is well" in cluster.laptop.ask("doctor")[1].decode()
 
 
-def test_a_failure_of_the_task_itself_is_checked_once_and_reported_once(cluster):
+def test_a_failure_of_the_task_itself_is_confirmed_and_reported_once(cluster):
     line = STARTED + "echo no such sensor >&2; : {}; exit 3"
     code, _, err = cluster.sh(f"leoronic_map --name job '{line}' -- {{1..10}}")
-    assert code == 1 and len(cluster.starts()) == 11
+    assert code == 1 and 10 + 3 <= len(cluster.starts()) <= 10 + 4
     reports = [line for line in messages(err) if "no such sensor" in line]
     assert reports[0] == "no such sensor" and len(reports) == 2
     assert reports[1].startswith("leoronic: job[1] and 9 more failed on laptop, old")
@@ -326,47 +336,20 @@ def test_each_cause_has_a_line_whatever_the_values_are(cluster):
 
 @pytest.mark.slow
 def test_a_job_that_its_machines_cannot_run_fails_with_the_cause(cluster):
-    code, _, err = cluster.sh(
-        "echo 'figures </dev/null | wc -l' >s.sh; "
-        "leoronic_map --on old 'sh s.sh {}' -- {1..9}"
-    )
+    code, _, err = cluster.sh("leoronic_map --on old 'figures {} | wc -l' -- {1..9}")
     assert code == 1 and "old1: it lacks figures; old2: it lacks figures" in err
     assert "9 of 9 tasks failed" in err
 
 
-@pytest.mark.slow
-def test_a_retry_finds_a_program_that_was_installed_since(cluster):
-    code, out, err = cluster.sh(
-        "mkdir ../late; PATH=${PWD%/*}/late:$PATH; "
-        "echo 'late $1 2>&- | grep . || exit' >s.sh; "
-        "leoronic_map --name job 'sh s.sh {}' -- {1..6} 2>/dev/null; "
-        "cp \"$(type -P echo)\" ../late/late; echo 'late $1 2>&- | wc -c' >s.sh; "
-        "leoronic_retry job >/dev/null; leoronic_wait job && leoronic_get_output job"
-    )
-    assert (code, out) == (0, "2\n" * 6), err
-
-
 @pytest.mark.parametrize(
-    "line",
-    [
-        "gzip -c {} >~/gz/{}.gz",
-        "gzip -c {} >>/tmp/leoronic-test-{}.gz",
-        "cp {} $HOME/gz",
-        "sort -o ~/gz/{} {}",
-        "dd if={} of=/var/tmp/leoronic-test-{}",
-        "mkdir -p ~/gz/new/er; tee ~/gz/new/er/{} <{}",
-    ],
+    "line", ["gzip -c {} >~/gz/{}", 'cp {} "$HOME"/gz', "cp {} ../x{}"]
 )
-def test_a_message_warns_that_results_outside_the_directory_do_not_come_back(
-    cluster, line
-):
-    setup = "mkdir -p ~/gz; touch a b; "
-    options = "--dry-run" + " --programs node" * ("/tmp" not in line)  # or ~ is yours
-    code, _, err = cluster.sh(setup + f"leoronic_map {options} '{line}' -- a b")
-    (warning,) = [m for m in err.splitlines() if "will not come back" in m]
-    assert code == 0 and warning.endswith("add: --on laptop")
-    _, _, err = cluster.sh(setup + f"leoronic_map --dry-run --on laptop '{line}' -- a")
-    assert "will not come back" not in err
+def test_results_outside_the_directory_keep_a_job_from_such_machines(cluster, line):
+    code, _, err = cluster.sh(
+        f"mkdir -p ~/gz; touch {{1..6}}; leoronic_map '{line}' -- {{1..6}}"
+    )
+    assert code == 0, err
+    assert {row["node"] for row in cluster.laptop.rows()} == {"laptop"}
 
 
 def test_devices_and_installed_files_are_not_taken_for_results(cluster):
@@ -458,7 +441,7 @@ def test_a_ghost_is_the_last_resort_for_its_own_tasks_also_after_a_restart(clust
     cluster.laptop.call("leoronic_drain", "old2")
     until("the ghost drains", lambda: len(cluster.laptop.ready()) == 2)
     code, task, err = ghost.sh("PATH=$HOME/tools:$PATH; leoronic_add own hello")
-    assert code == 0 and b"laptop, old1 lack own" in err
+    assert code == 0 and b"leaves out laptop, old1" in err
     ghost.restart()
     assert cluster.laptop.wait(task.decode().strip()) == 0
     assert cluster.laptop.output(task.decode().strip()) == b"hello\n"

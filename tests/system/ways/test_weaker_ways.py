@@ -1,4 +1,4 @@
-"""A machine without a full view gets only the tasks whose misses it would notice."""
+"""With --programs any, a machine without a full view gets no task that needs one."""
 
 import pytest
 
@@ -50,7 +50,7 @@ def test_an_absolute_path_is_looked_for_on_the_worker(caller):
 @in_ways(Way.PLAIN)
 def test_in_a_large_folder_only_a_line_that_names_its_files_needs_no_view(caller):
     code, _, err = caller.sh("touch {1..6000}.jpg; leoronic_map 'gzip -k {}' -- ?.jpg")
-    assert code == 0 and "without notice" not in err
+    assert code == 0, err
     assert len(list(caller.folder.glob("*.gz"))) == 9
     script = f"{PHOTOS}; line='sh count.sh' text='it needs the whole directory'"
     assert caller.check(script + AT_LAST) == "6009\n"
@@ -66,23 +66,20 @@ def test_an_ordinary_script_in_a_small_folder_runs_in_every_way(caller):
 
 
 @in_ways(Way.DIRECTORY, Way.PLAIN)
-def test_who_chooses_a_machine_is_told_what_it_does_not_see(caller):
-    run = f"leoronic_run --on {caller.worker.address}"
-    caller.check("git init -q ..; python3 -m venv --without-pip .venv; touch s.py")
-    code, _, err = caller.sh(f"{run} git log")
-    assert code == 128 and "sees only this directory, so not ../.git" in err
-    for script in (f". .venv/bin/activate; {run} python3", f"{run} .venv/bin/python"):
-        err = caller.sh(script + " s.py")[2]
-        assert "work/.venv, so the task may miss" in err and "levels" not in err
+def test_a_file_above_is_refused_for_a_machine_that_would_not_see_it(caller):
+    run = f"touch ../conf; leoronic_run --on {caller.worker.address} cat ../conf"
+    code, _, err = caller.sh(run)
+    assert code == 2 and "sees only this directory, so not ../conf" in err
+    caller.expect_ways()
 
 
-def test_a_single_machine_without_views_gives_the_result_or_the_cause(tmp_path):
+def test_a_single_machine_without_views_gives_the_local_result(tmp_path):
     folder = tmp_path / "work"
     folder.mkdir()
     (tmp_path / "conf").write_text("9\n")
     with Member(env={"LEORONIC_VIEW": "off"}) as node:
         code, out, err = node.sh("leoronic_run 'cat ../conf | wc -l'", cwd=folder)
-        assert (code, out) == (1, b"") and b"it needs ../conf" in err
+        assert (code, out) == (0, b"1\n"), err
         script = "mkdir sub; echo 'cd sub; cd ..; echo 1' >s; leoronic_run sh s"
         assert node.sh(script, cwd=folder)[:2] == (0, b"1\n")
         script = PHOTOS + "; leoronic_run sh count.sh"
@@ -90,10 +87,10 @@ def test_a_single_machine_without_views_gives_the_result_or_the_cause(tmp_path):
 
 
 @in_ways(Way.LOCAL)
-def test_a_limit_of_the_view_at_home_is_named_if_no_workspace_would_do(caller):
+def test_a_limit_of_the_view_at_home_makes_the_job_run_directly(caller):
     line = "cat ../conf; echo Invalid cross-device link >&2; false"
-    code, _, err = caller.sh(f"touch ../conf; leoronic_run '{line}'")
-    assert code == 1 and "it met a cross-device error in a view" in err
+    assert caller.sh(f"touch ../conf; leoronic_run '{line}'")[0] == 1
+    caller.expect_ways(Way.DIRECT)
     line = line.replace("cat ../conf", "echo once >>~/log")
     code, out, err = caller.sh(f"leoronic_run '{line}'; cat ~/log")
     assert out == "once\n" and "after it had written to ~/log" in err
@@ -112,8 +109,9 @@ def test_a_limit_of_the_view_at_home_is_named_if_no_workspace_would_do(caller):
     ],
 )
 def test_a_path_counts_in_whatever_form_the_code_comes(caller, script):
-    code, _, err = caller.sh("touch ../conf; " + script)
-    assert code == 0 and "it needs .." in err and "left out" not in err
+    code, task, err = caller.sh("touch ../conf; " + script)
+    assert code == 0 and "left out" not in err
+    assert "it needs .." in caller.check("leoronic_why " + task)
     caller.expect_ways()
 
 

@@ -1,0 +1,174 @@
+"""Runs in the real directory: when a job gets them, and that none is ever repeated."""
+
+import shlex
+
+import pytest
+
+from records.ways import Way
+from tests.support.clusters.every_way import in_ways
+from tests.support.clusters.nodes import Member
+from tests.support.helpers import CHECKOUT, copy_program, until
+from tests.support.versions.updates import newer_version
+
+pytestmark = pytest.mark.medium
+
+GATED = "echo half >>log; until [ -e gate ]; do sleep 0.05; done; echo whole >>log"
+
+
+@pytest.fixture
+def node():
+    """A machine without views, on which a line with .. runs directly."""
+    with Member(env={"LEORONIC_VIEW": "off", "LEORONIC_CORES": "3"}) as started:
+        started.work = started.top / "project" / "work"
+        started.work.mkdir(parents=True)
+        yield started
+
+
+def sh(node, script, **more):
+    code, out, err = node.sh(script, cwd=node.work, **more)
+    return code, out.decode(), err.decode()
+
+
+def start_gated(node, options=""):
+    task = sh(node, f"leoronic_add --direct {options} {shlex.quote(GATED)}")[1].strip()
+    until("it has begun", (node.work / "log").exists)
+    return task
+
+
+def test_with_direct_tasks_run_side_by_side_and_see_each_others_files(node):
+    line = "touch {}; until [ -e a -a -e b ]; do sleep 0.05; done; pwd; rm -f old"
+    script = f"touch old; leoronic_map --direct '{line}' -- a b; ls"
+    assert sh(node, script) == (0, f"{node.work}\n" * 2 + "a\nb\n", "")
+
+
+def test_otherwise_direct_runs_take_turns_in_the_order_of_a_loop(node):
+    line = "echo {} >../scratch; sleep 0.1; cat ../scratch >>all"
+    code, out, err = sh(node, f"touch all; leoronic_map '{line}' -- 1 2 3 4 && cat all")
+    assert (code, out) == (0, "1\n2\n3\n4\n"), err
+
+
+def test_a_direct_run_has_the_callers_variables_mask_and_input(node):
+    line = "cat; echo $A $B; umask"
+    script = f"umask 027; echo in | A=1 leoronic_run --direct --env B=2 '{line}'"
+    assert sh(node, script) == (0, "in\n1 2\n0027\n", "")
+
+
+@pytest.mark.parametrize(
+    "option", ["--results x", "--no-results", "--no-send", "--programs any", "--race"]
+)
+def test_an_option_that_needs_another_way_is_refused_with_direct(node, option):
+    code, _, err = sh(node, f"leoronic_run --direct {option} touch ran")
+    assert code == 2 and f"does not work with {option.split(' x')[0]}" in err
+    assert node.rows() == []
+
+
+def test_a_job_that_may_not_run_directly_fails_with_the_reason(node):
+    for line, expected in ("cat ../conf", 1), ("pwd >where", 1), ("find -atime 1", 2):
+        script = f"echo 1 >../conf; leoronic_run --results where '{line}'"
+        code, out, err = sh(node, script)
+        assert (code, out) == (expected, ""), err
+        assert "cannot run directly: it has --results" in err
+    assert list(node.work.iterdir()) == []
+
+
+@pytest.mark.parametrize("edit", ["echo newer >in", "rm in"])
+def test_it_does_not_begin_on_an_input_that_the_user_has_changed(node, edit):
+    script = f"""echo old >in; leoronic_drain; leoronic_add 'cat in >../out'
+        sleep 0.1; {edit}; leoronic_undrain; leoronic_wait"""
+    code, _, err = sh(node, script)
+    assert code == 1 and "in has changed or gone since the task was added" in err
+    assert not (node.work.parent / "out").exists()
+
+
+def test_the_changes_of_other_tasks_are_not_taken_for_the_users(node):
+    script = """echo 0 >log; leoronic_drain
+        leoronic_add --name a 'echo 1 >>log'
+        leoronic_add --name b --after a --direct 'echo 2 >>log'
+        leoronic_add --name c --after b 'echo 3 >>log'
+        leoronic_undrain; leoronic_wait"""
+    assert sh(node, script)[0] == 0
+    assert (node.work / "log").read_text() == "0\n1\n2\n3\n"
+
+
+@in_ways(Way.FULL)
+def test_a_step_after_a_direct_job_sees_what_that_has_done(caller):
+    script = """echo old >gone; leoronic_add --name a --direct 'rm gone; seq 1 >new' >&2
+        leoronic_add --name b --after a 'cat * 2>&-' >&2
+        leoronic_undrain >&2; leoronic_wait b; leoronic_get_output b"""
+    assert caller.check(script) == "1\n"
+    caller.expect_ways(Way.DIRECT)
+
+
+@pytest.mark.parametrize("end", ["stop", "kill9"])
+def test_it_fails_if_its_node_stops_and_does_not_run_again(node, end):
+    task = start_gated(node)
+    getattr(node, end)()
+    (node.work / "gate").touch()
+    node.start()
+    code, _, err = sh(node, "leoronic_wait " + task)
+    assert code == 1 and "its node stopped; it ran directly, so files may be" in err
+    assert (node.work / "log").read_text().count("half") == 1
+
+
+def test_a_machine_that_is_too_small_fails_it_with_the_reason(node):
+    code, _, err = sh(node, "leoronic_run --direct -c 4 true")
+    assert code == 1 and "(cores: needs 4, 3 there): it has --direct" in err
+
+
+@pytest.mark.slow
+def test_an_update_waits_for_it(tmp_path):
+    node = Member()
+    node.program = copy_program(node.top / "program", CHECKOUT)
+    new = newer_version(tmp_path / "new")
+    with node:
+        node.work = node.directory
+        task = start_gated(node)
+        script = f"""leoronic_update {shlex.quote(str(new))} >told 2>&1 &
+            until grep -q "waiting for {task}" told; do sleep 0.1; done
+            touch gate; wait $! && leoronic_wait {task} && cat log"""
+        assert sh(node, script, timeout=200)[:2] == (0, "half\nwhole\n")
+
+
+# --- what a copy at home would get wrong ----------------------------------------------
+
+
+def test_a_copy_that_has_written_outside_is_not_repeated_for_its_path(node):
+    log = shlex.quote(str(node.top / "log"))
+    code, _, err = sh(node, f'leoronic_run "echo once >>{log}; pwd"')
+    assert code == 1 and "after it had written to" in err
+    assert (node.top / "log").read_text() == "once\n"
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        'echo "echo 1 >${PWD@Q}/n; cat n" >s.sh; leoronic_run sh s.sh',
+        "echo \"$PWD/n\" >list; leoronic_run 'xargs -I% touch % <list; ls n | wc -l'",
+        "leoronic_run 'ln -s \"$(pwd)\"/n link; echo 1 >n'; cat link",
+    ],
+)
+def test_the_real_path_leads_to_the_tasks_own_files(node, script):
+    assert sh(node, script)[:2] == (0, "1\n")
+
+
+# --- a standard input that is not sent ------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "run wc -l",
+        "run 'read -r line; echo \"[$line]\" >out'",
+        "run --direct 'cat /dev/stdin | wc -l'",
+        "map 'head -1; : {}' -- 1",
+    ],
+)
+def test_a_task_that_reads_an_input_which_was_not_sent_fails(node, call):
+    code, out, err = sh(node, f"seq 3 >three; {{ true; leoronic_{call}; }} <three")
+    assert (code, out) == (1, "") and "To send it, add -i; to give the task" in err
+    assert not (node.work / "out").exists()
+
+
+def test_a_task_that_does_not_read_it_leaves_it_to_the_script(node):
+    script = "seq 2 >two; { leoronic_run echo 0; leoronic_run -n wc -l; cat; } <two"
+    assert sh(node, script) == (0, "0\n0\n1\n2\n", "")
