@@ -242,7 +242,8 @@ def test_a_job_that_would_gain_names_the_machines_that_it_leaves_out(cluster):
     assert (code, messages(err)[0]) == (
         0,
         "leoronic: the job leaves out old1, old2, where your programs cannot run. "
-        "To use those installed there, add --programs any, or type: leoronic_release job",
+        "To use those installed there, add --programs any, or type: "
+        "leoronic_release job",
     )
 
 
