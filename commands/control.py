@@ -321,6 +321,10 @@ class GhostClient:
 
 async def _pass_on(connection: Connection, call: Call) -> None:
     """Let this ghost's clairvoyant answer a call."""
+    if call.caller.has_variables:
+        from commands.software.shell_variables import shell_variables
+
+        await shell_variables(call)  # The clairvoyant must not ask for the secret ones.
     with closing(call.role.streams.open("", Service.CALL, NEVER)) as stream:
         upload = spawn(_upload(connection, connection.encode_request(call), stream))
         parts = WholeParts()

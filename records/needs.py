@@ -530,4 +530,5 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "direct": matching(f"{IN_TURN}|{SIDE_BY_SIDE}"),
     "lean": flag,
     "unkept": flag,
+    "stay": DIGEST,
 }

@@ -104,6 +104,9 @@ class Submitter(NamedTuple):
     # The task may choose files by a status that their copies lack, such as the access
     # time. --mirror then removes nothing.
     reads_unkept_status: bool = False
+    # The name under which the submitter has the caller's variables that do not travel;
+    # see node/store/home_variables.py. '' if no shell was asked.
+    staying: str = ""
 
     @property
     def is_open_ended(self) -> bool:
@@ -160,6 +163,7 @@ def demands_of(submitter: Submitter | None) -> Submitter | None:
         usage="",
         is_tools_only=False,
         features="",
+        staying="",
     )
 
 

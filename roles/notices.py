@@ -21,6 +21,7 @@ from node.futures import Activity, Event, spawn
 from node.links.services import Service
 from node.running.environment import task_environ, which
 from node.running.notice_command import NoticeProcess, ShellLine
+from node.store.home_variables import LOST, HomeVariables
 
 ANSWER_S = 30.0  # well beyond job_watch.WATCH_S
 AGAIN_S = 0.5  # between two questions about one job
@@ -85,6 +86,13 @@ class Notices:
 
     async def keep(self, fields: Fields) -> str:
         """Store a notice, or extend an equal one that still waits; return its name."""
+        at_home = HomeVariables(self._role.config.home)
+        staying = await self._thread.submit(at_home.read, fields["stay"])
+        if staying is None:
+            raise OSError(LOST)
+        line = ShellLine(*fields["line"])
+        line = line._replace(variables={**line.variables, **staying.values})
+        fields = {**fields, "line": line}
         notice = Notice(os.urandom(8).hex() + SUFFIX, fields)
         for other in self._notices.values():
             if other.asking is not None and other.purpose == notice.purpose:

@@ -43,7 +43,7 @@ from leoronic.shared.privacy import (
 )
 from leoronic.shared.tree import Outside, Tree, view_root
 from node.software.job_setting import OF_ONE_MACHINE
-from node.view.caller.indexing import Claims
+from node.view.caller.indexing import Claims, expanded
 from node.workspace.snapshot import Snapshot
 from records.targets import OutsideTarget
 
@@ -71,7 +71,7 @@ class FilePlan:
         self._tree = tree
         self._has_views = has_views
         shell = Shell(*request.shell or ())
-        home = shell.variables.get("HOME") or os.path.expanduser("~")
+        home = self._home = shell.variables.get("HOME") or os.path.expanduser("~")
         consent = Consent(ignores_modes=is_private_umask(request.umask))
         self.privacy = PrivacyFilter(credentials_around(tree.top, home), consent)
         is_guarded = request.shell is not None and not request.no_send
@@ -187,6 +187,17 @@ class FilePlan:
             consent=self.privacy.consent,
             withheld=self.withheld(),
         )
+
+    def named_paths(self) -> Iterator[str]:
+        """Yield the absolute paths that the line or the values of the portion name."""
+        for part in (self.shared_part(), *self.parts):
+            yield from map(self._tree.full, part.named)
+        yield from expanded(self._selector.named_outside, self._tree.top, self._home)
+
+    @property
+    def named_secret(self) -> str:
+        """The line's word for a file that stays on this machine, or ''."""
+        return next(iter(self._selector.withheld.values()), "")
 
     def withheld(self) -> set[str]:
         """Return the files that some task would have been sent, but for the filter."""
@@ -304,7 +315,8 @@ class FilePlan:
 
     def _search_code(self) -> code_variables.Code:
         own = (path for part in self.parts for path in part.named)
-        named = islice(chain(self._shared.named, own), code_variables.FILES_MAX)
+        paths = chain(self._shared.named, own, sorted(self.withheld()))
+        named = islice(paths, code_variables.FILES_MAX)
         command = self._request.commands[0]
         nearby = sorted(self.small_files)
         first = islice(self.parts, 1)  # A named folder may have code too.
@@ -342,7 +354,8 @@ class FilePlan:
     def _choose_own(self) -> None:
         if len(self.portion) >= INDEX_FROM_ROWS and self.share == 1:
             self._tree.index()
-        for mentions in self._mentions_by_row():
+        for row, mentions in self._mentions_by_row():
+            self._selector.values = row
             self._spelled.add_row(mentions.paths)
             part = self._part_for(mentions)
             if not self._request.is_dry_run:
@@ -364,18 +377,22 @@ class FilePlan:
         self._shared.runs_code |= choice.runs_code
         return _part_of(choice, None if choice.runs_code else wanted)
 
-    def _mentions_by_row(self) -> Iterator[Mentions]:
-        """Yield what each row of the portion names for itself."""
+    def _mentions_by_row(self) -> Iterator[tuple[Sequence[str], Mentions]]:
+        """Yield each row of the portion, with what it names for itself."""
         request = self._request
         if self._row_paths is not None:
             for index in self._rows[self.portion.start : self.portion.stop]:
-                paths = self._row_paths.mentions(index + 1, request.rows[index])
-                yield Mentions(paths, runs_code=False, reads_lists=self._reads_lists)
+                row = request.rows[index]
+                paths = self._row_paths.mentions(index + 1, row)
+                yield (
+                    row,
+                    Mentions(paths, runs_code=False, reads_lists=self._reads_lists),
+                )
             return
         variables = request.known_variables()
         for command, row in zip(request.commands, request.rows):
             mentions = find_mentions(syntax.parse(command), variables)
-            yield mentions._replace(paths=[*mentions.paths, *values_as_paths(row)])
+            yield row, mentions._replace(paths=[*mentions.paths, *values_as_paths(row)])
 
     def _choose_shared(self) -> None:
         """Choose what a map's line names for all rows."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 
+from commands.port.errors import UsageError
 from commands.software.survey import Survey
 from node.software import probing
 from node.view.directory_index import ParentTask
@@ -27,7 +28,13 @@ def inherited(survey: Survey, parent: ParentTask, root: str, path: str) -> Surve
     }
     folders = [root + folder for folder in probing.path_folders({"PATH": path})]
     names = {n for n in called.values() for f in folders if os.path.lexists(f"{f}/{n}")}
+    is_at_home = survey.submitter.node == parent.submitter.node
+    if survey.secrets and not is_at_home:
+        raise UsageError(
+            f"no other machine has ${survey.secrets[0]}. Add: {survey.env_options}"
+        )
     submitter = survey.submitter._replace(
+        staying=(survey.submitter if is_at_home else parent.submitter).staying,
         node=parent.submitter.node,
         system=parent.submitter.system,
         site=parent.submitter.site,

@@ -20,14 +20,14 @@ import stat
 from collections import deque
 from contextlib import suppress
 from itertools import islice
-from typing import Collection, Iterable
+from typing import Collection, Iterable, Sequence
 
 from commands.bash import known_programs
 from commands.bash.mentions import Extent, Mention, fragments
 from leoronic.shared.file_choice import FileChoice, Reason
 from leoronic.shared.privacy import PrivacyFilter
 from leoronic.shared.small_files import add_small_files
-from leoronic.shared.tree import SHELL_OPTIONS, Location, Outside, Tree, join
+from leoronic.shared.tree import SHELL_OPTIONS, Location, Outside, Tree, join, real_path
 from node.contents.manifest import Reach, parents
 
 MIB = 1 << 20
@@ -80,6 +80,9 @@ class Selector:
         lines = "\n".join(commands)
         self._shell_options = [option for option in SHELL_OPTIONS if option in lines]
         self._tests_for_links = bool(_LINK_TEST.search(lines))
+        self.values: Sequence[str] = ()  # of the current row of a map
+        # The withheld files that the line names: each real path, with the line's word.
+        self.withheld: dict[str, str] = {}
         # Outside the tree:
         self.outside: dict[str, None] = {}  # directories that the command may write to
         self.named_outside: set[str] = set()  # all paths and patterns that it names
@@ -127,7 +130,7 @@ class Selector:
         for location in locations:
             self._maybe_followed.add(location.path)
             if self._privacy and not is_guess:
-                self._privacy.allow(self.tree.full(location.path), is_sent=True)
+                self._privacy.allow(self.tree.full(location.path))
             if location.is_directory:
                 self._forced.append(join(location.path, ""))
                 choice.named[location.path or "."] = None
@@ -144,19 +147,33 @@ class Selector:
     def force_outside(self, path: str) -> None:
         """Note a path or a pattern outside the tree that --send names."""
         self.named_outside.add(path)
-        self._allow_outside(path, is_pattern=False, is_sent=True)
-        self._allow_outside(path, is_pattern=True, is_sent=True)
+        if self._privacy:
+            for each in (*self._outside(path, False), *self._outside(path, True)):
+                self._privacy.allow(each)
 
-    def _allow_outside(self, name: str, is_pattern: bool, is_sent: bool) -> None:
-        if self._privacy is None or "\0" in name:
-            return
+    def _outside(self, name: str, is_pattern: bool) -> list[str]:
+        """Return the absolute paths for which a name outside the tree stands."""
+        if "\0" in name:
+            return []
         start = self.tree.top
         if (name + "/").startswith("~/"):
             start = self._home
             name = "." + name[1:]
         path = os.path.join(glob.escape(start) if is_pattern else start, name)
-        for each in glob.glob(path) if is_pattern else [path]:
-            self._privacy.allow(each, is_sent)
+        return glob.glob(path) if is_pattern else [path]
+
+    def _note_named(
+        self, mention: Mention, path: str, real: str, status: os.stat_result
+    ) -> None:
+        """Release a private file that is a value, and note any other withheld one."""
+        assert self._privacy is not None
+        reason = self._privacy.reason_despite_name(path, real, status)
+        values = map(os.path.normpath, self.values)
+        if reason is Reason.PRIVATE and os.path.normpath(mention.path) in values:
+            self._privacy.allow_file(path, real)
+            self.withheld.pop(real, None)
+        elif reason and not mention.is_output:
+            self.withheld.setdefault(real, mention.path)
 
     def _may_exist(self, location: Location) -> bool:
         return location.status is not None or location.path in self.tree.unexamined
@@ -172,8 +189,10 @@ class Selector:
             full = os.path.join(self.tree.top, os.path.expanduser(mention.path))
             if mention.extent is Extent.WHOLE or not os.path.isdir(full):
                 self.named_outside.add(mention.path)
-            if _is_spelled_out(mention):
-                self._allow_outside(mention.path, mention.is_pattern, is_sent=False)
+            if self._privacy and _is_spelled_out(mention):
+                for path in self._outside(mention.path, mention.is_pattern):
+                    with suppress(OSError, ValueError):
+                        self._note_named(mention, path, real_path(path), os.stat(path))
             if self._is_missed(mention):
                 reason = Reason.WRITTEN_OUTSIDE if mention.is_output else Reason.OUTSIDE
                 choice.omit(mention.path, reason)
@@ -215,9 +234,8 @@ class Selector:
     ) -> None:
         if self._privacy and location.status and _is_spelled_out(mention):
             self._note_links(location)
-            self._privacy.allow_file(
-                *self.tree.names_of(location.path), location.status
-            )
+            names = self.tree.names_of(location.path)
+            self._note_named(mention, *names, location.status)
         self._add_location(choice, location, mention)
 
     def _add_location(

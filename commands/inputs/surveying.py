@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
+from itertools import chain
 from typing import Mapping, Sequence
 
 from commands.inputs import local_ties, slurm_scripts, unkept_status
@@ -12,14 +14,16 @@ from commands.inputs.file_plan import FilePlan
 from commands.inputs.input_request import UNLISTED, InputPart, InputRequest
 from commands.inputs.outside_paths import OutsidePaths
 from commands.inputs.outside_versions import note_versions
+from commands.inputs.secret_use import with_secrets
 from commands.port.remote_work import WorkSite
+from commands.port.wording import quoted
 from commands.software import code_variables
 from commands.software.searches import once_per_text
 from commands.software.survey import Shell, Survey, Surveyor
 from leoronic.shared.file_choice import Reason
 from leoronic.shared.file_status import has_exact_times
 from leoronic.shared.tree import Tree
-from node.software.probing import ENVIRONMENT_MARKS
+from node.software.probing import ENVIRONMENT_MARKS, find_program
 from node.view.caller.indexing import VIEWLESS_ENTRIES_MAX
 
 ROWS_TRIED = 20  # rows searched for servers' addresses; the others are probably alike
@@ -45,13 +49,14 @@ def survey_of(
     stores = not request.is_dry_run
     surveyor = Surveyor(site, tree, shell, given, _whole_paths(parts[:2]))
     survey = surveyor.survey(request.commands, code, stores)
+    environ = {**site.environ, **shell.variables, **given}
     if request.no_send:
+        survey = _with_secrets(survey, site, request, plan, code, environ)
         return survey._replace(submitter=survey.submitter._replace(serves_views=False))
     omitted = (omission for part in parts for omission in part.omitted)
     large = {each.path for each in omitted if each.reason is Reason.LARGE_DIRECTORY}
     sent = {path for part in parts for path in part.paths}
     claims = plan.claims(sent, large)
-    environ = {**site.environ, **shell.variables, **given}
     others = code_variables.other_code(tree, request.commands[0], code, environ)
     if code.is_run and request.stdin and not code.commands:  # It may be the script.
         others["-"] = request.stdin
@@ -63,6 +68,7 @@ def survey_of(
     survey = _with_local_ties(survey, tree, request, code, environ)._replace(
         warnings=slurm_scripts.ignored_directives(request.commands[0], code.texts)
     )
+    survey = _with_secrets(survey, site, request, plan, code, environ)
     if UNLISTED not in given:  # Snakemake's jobs check their own paths.
         outside = plan.outside_paths(code, environ)
         outside.add_repositories(sent.union(f"{path}/" for path in large), environ)
@@ -86,6 +92,31 @@ def survey_of(
         if stores:
             note_versions(site.state, survey.submitter.listed_us, plan.spellings)
     return survey
+
+
+def _with_secrets(
+    survey: Survey,
+    site: WorkSite,
+    request: InputRequest,
+    plan: FilePlan,
+    code: code_variables.Code,
+    environ: Mapping[str, str],
+) -> Survey:
+    """Add the secret variables and the private files that the tasks seem to need."""
+    rows = request.chosen_rows[plan.portion.start : plan.portion.stop]
+    values = "\n".join(value for index in rows for value in request.rows[index])
+    names = {*Shell(*request.shell or ()).referred, *code.variables, *request.variables}
+    texts = [*request.commands, values, request.stdin, *code.texts.values(), *names]
+    texts += [environ.get(name, "") for name in names]  # They may be evaluated.
+    programs = (find_program(name, environ) for name, _ in survey.submitter.builds)
+    paths = chain(plan.named_paths(), programs)
+    if plan.named_secret and not survey.submitter.home_only:
+        # A view would notice too, but perhaps only after the run has had an effect.
+        word = plan.named_secret
+        why = f"it names {quoted(word)}, which is private"
+        why += f". To use others, add: --send {shlex.quote(word)}"
+        survey = survey._replace(submitter=survey.submitter._replace(home_only=why))
+    return with_secrets(survey, site.state, request.variables, texts, paths)
 
 
 def _with_outside(

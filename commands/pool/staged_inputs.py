@@ -18,13 +18,13 @@ from commands.pool.pool_programs import usage_of_pool
 from commands.port.errors import UsageError
 from commands.port.remote_work import Json, WorkSite
 from commands.port.wording import quoted
-from commands.software import exported
 from commands.software.code_variables import Code
 from commands.software.survey import Shell, Survey, Surveyor
 from leoronic.shared.handover import DESCRIPTION, FILES, PoolHandover
 from leoronic.shared.privacy import Consent, PrivacyFilter, credentials_around
 from leoronic.shared.tree import Outside, Tree, join, real_path
 from node.contents import sqlite_files
+from node.software import exported
 from node.view.caller.indexing import Claims
 from node.workspace.run_directory import POOL_COPIES
 from node.workspace.snapshot import Snapshot
@@ -86,7 +86,7 @@ def _consent(tree: Tree, handover: PoolHandover, home: str, sent: set[str]) -> C
     given = Consent(ignores_modes=handover.ignores_modes)
     privacy = PrivacyFilter(credentials_around(tree.top, home), given)
     for path in handover.sent_outside:
-        privacy.allow(path, is_sent=True)
+        privacy.allow(path)
     for path in handover.outside:
         privacy.allow_if_private(path)
     # The pool has sent a file from a closed folder only if its calls have opened that.

@@ -6,10 +6,8 @@ such as <(...), and its keyboard. A verb asks for them with one of these answer 
     I MARK           send your standard input
     F MARK PATH      send this file
     V MARK NAME      send this variable's value
-    D MARK           send the command as typed, and a line of the exported names
-    D MARK values    the same with the values, as `env -0` prints them
+    D MARK values    send the command as typed and the exported variables, as `env -0`
     D MARK listing   send a NUL, and the exported variables and functions in any form
-                     (the functions of version 1.2 take both for a plain D)
     A MARK           send the names of your functions
     Q MARK TEXT      show this question, and send the line that the user types
     K MARK SECONDS   send the next key, if one is pressed in time
@@ -69,12 +67,15 @@ class Caller:
     `description` is "TERMINALS SHELL LINES LEVEL STDIN [UMASK [=]]". Older clients send
     only the first word, or the first three. The caller's spelling (node/advice.py)
     follows a colon in LEVEL, or in STDIN if there is no level, where released nodes
-    ignore it. Its spaces are sent as tabs.
+    ignore it. Its spaces are sent as tabs. A ghost that passes a call on adds a second
+    line, which is `screened`.
     """
 
     def __init__(
         self, description: str, columns: str, outbox: UnsentAnswer, inbox: Inbox
     ) -> None:
+        # The variables of the call, once they are known; see shell_variables.py.
+        description, _, self.screened = description.partition("\n")
         words = description.split(" ")
         self._terminals, shell, lines, level, stdin_kind = (words + [""] * 4)[:5]
         spelling = (level or stdin_kind).partition(":")[2].replace("\t", " ")
@@ -154,13 +155,6 @@ class Caller:
                 size += len(chunk)
                 chunk = await reply.read()
         return size > 0
-
-    async def environment(self) -> tuple[str, set[str]]:
-        """Return the start of the call as it was typed, and the exported names."""
-        reply = self._ask("D", "", "its variables")
-        text = await _text_of(reply, COMMAND_BYTES_MAX) or ""
-        typed, _, names = text.rpartition("\n")
-        return typed, set(names.split())
 
     @property
     def has_variables(self) -> bool:

@@ -101,7 +101,9 @@ class Connection:
     def encode_request(self, call: Call) -> bytes:
         """Return the request for a call, without a token, to pass it on."""
         words = [call.name, *call.args]
-        return os.fsencode("\0".join([str(len(words)), *self.header, *words, ""]))
+        cwd, columns, description = self.header
+        header = cwd, columns, f"{description}\n{call.caller.screened}"
+        return os.fsencode("\0".join([str(len(words)), *header, *words, ""]))
 
     def release(self) -> None:
         """End the call if it is waiting and can attach again after a restart."""

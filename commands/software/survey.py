@@ -30,7 +30,6 @@ from records.checks import canonical
 from records.compat import NamedTuple
 from records.needs import File
 from records.noted_disks import Disks
-from records.record import SMALL_BYTES
 from records.submitter import (
     ARCHITECTURE,
     ENVIRONMENT,
@@ -47,6 +46,7 @@ from records.submitter import (
 COMMANDS_MAX = 50  # of a retry, which has one for each task; the rest are like them
 BUILDS_MAX = 12  # programs that are compared; each task's record has them
 HASH_CHARS = 16
+SECRETS_SHOWN = 10
 INSTALLED = "/bin/"  # placeholders.py leaves such a path of a program as it was typed
 WITH_MODULES = known_programs.INTERPRETERS - known_programs.SHELLS
 COMMON = (
@@ -72,6 +72,7 @@ class Shell(NamedTuple):
     variables: Mapping[str, str] = {}  # the exported ones that may travel
     referred: Sequence[str] = ()  # the names of those that the line refers to
     sends_variables: bool = True
+    staying: str = ""  # see Submitter
 
 
 class Survey(NamedTuple):
@@ -80,7 +81,7 @@ class Survey(NamedTuple):
     submitter: Submitter  # without what the options and the other nodes decide
     files: Sequence[File]  # the variables, and the index
     absent: Mapping[str, bool]  # requirements that it does not meet -> whether certain
-    too_large: Sequence[str]  # variables that were left out
+    secrets: Sequence[str] = ()  # the secret variables that the tasks mention
     is_listed: bool = False  # whether the index has the whole directory
     needed_above: str = ""  # a path through .. that the tasks are sure to use
     written_outside: Sequence[str] = ()  # folders outside, in which they may write
@@ -90,6 +91,11 @@ class Survey(NamedTuple):
     warnings: Sequence[str] = ()  # about the code that it runs
     is_for_processor: bool = False  # It builds with a flag such as -march=native.
     disks: Disks = ()  # ChosenInputs has them too
+
+    @property
+    def env_options(self) -> str:
+        """The options that would send the `secrets`."""
+        return " ".join(f"--env {name}" for name in self.secrets[:SECRETS_SHOWN])
 
 
 def parse_survey(fields: Json) -> Survey:
@@ -160,15 +166,16 @@ class Surveyor:
             usage=self._usage(commands[0], code) if commands else "",
             is_tools_only=is_all_read and self._is_tools_only and not loads_packages,
             features=processor_features(),
+            staying=self._shell.staying,
         )
-        data, too_large = self._variables_data(referred)
+        data = self._variables_data(referred)
         store = self._site.contents
         files = [keep_profile(store, VARIABLES_NAME, data)] if stores and data else []
         is_for_processor = not submitter.is_tools_only and any(
             builds_for_processor(command, self._tree.top, self._environ, code.variables)
             for command in commands[:COMMANDS_MAX]
         )
-        survey = Survey(submitter, files, self._absent, too_large)
+        survey = Survey(submitter, files, self._absent)
         return survey._replace(is_for_processor=is_for_processor)
 
     # --- programs ---------------------------------------------------------------------
@@ -289,20 +296,13 @@ class Surveyor:
             if not OF_ONE_MACHINE.fullmatch(name)
         }
 
-    def _variables_data(self, referred: Collection[str]) -> tuple[bytes, list[str]]:
-        """Return the variables as a small content, and the names that did not fit."""
-        values = dict(self._shell.variables) if self._shell.sends_variables else {}
-        too_large: list[str] = []
-        while values:
-            paths = values.keys() & {*referred, *MODULE_PATHS}
-            moved = {name: self._redirected(values[name]) for name in paths}
-            moved = {name: text for name, text in moved.items() if text != values[name]}
-            data = _encoded(tuple(values.items()), tuple(moved.items()))
-            if len(data) <= SMALL_BYTES:
-                return data, too_large
-            too_large.append(max(values, key=lambda name: len(values[name])))
-            del values[too_large[-1]]
-        return b"", too_large
+    def _variables_data(self, referred: Collection[str]) -> bytes:
+        """Return the variables as a content, or b'' if the tasks get none."""
+        values = self._shell.variables if self._shell.sends_variables else {}
+        paths = values.keys() & {*referred, *MODULE_PATHS}
+        moved = {name: self._redirected(values[name]) for name in paths}
+        moved = {name: text for name, text in moved.items() if text != values[name]}
+        return _encoded(tuple(values.items()), tuple(moved.items())) if values else b""
 
     def _redirected(self, value: str) -> str:
         """Redirect the absolute paths inside the directory, like those of the line."""

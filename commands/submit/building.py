@@ -195,8 +195,6 @@ class Builder:
                 f"{quoted(survey.locked)} is locked here, but a task may lock a copy, "
                 "and would then not wait. To order tasks, use --after"
             )
-        for name in survey.too_large:
-            call.err(f"${name} is too large to be sent by itself. Add: --env {name}")
         return with_ties_of_build(call, self._values.command, needs, submitter, survey)
 
     def _commands(self, row: int) -> tuple[str, str]:
@@ -310,13 +308,11 @@ async def build_prepared(
     shell = request.shell
     reading = InputReading(call, call.ghost, request, choose)
     builder = Builder(call, prepared, reading)
-    exported = shell.variables if shell and shell.sends_variables else ()
-    sent = {*request.variables, *exported}
     rest = None
     try:
         tasks = await builder.first_tasks(_home_in(shell))
         read = reading.reply.variables_read
-        await warn_of_unsent(call, prepared.values.command, sent, read)
+        await warn_of_unsent(call, prepared.values.command, request, read)
         rest = builder if builder.remaining else None
     finally:
         if rest is None:
@@ -365,7 +361,8 @@ def with_ties_of_build(
 ) -> Submitter:
     """Keep a build on the caller's machine if it uses a part that no view shows."""
     only_compiles = submitter.lacks_neighbours
-    tie = "" if only_compiles and not submitter.direct else submitter.home_only
+    is_free = only_compiles and not (submitter.direct or survey.secrets)
+    tie = "" if is_free else submitter.home_only
     if not tie and machine_check.can_take(machine_check.own_worker(call), needs):
         is_placed = needs.worker_conditions or asks_for_nodes_programs(needs, submitter)
         if only_compiles and compilers.writes_temporary_files(command, call.cwd):

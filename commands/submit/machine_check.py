@@ -227,6 +227,22 @@ def _with_right_way(
     needs: Needs, submitter: Submitter, survey: Survey, workers: list[Worker]
 ) -> Submitter:
     """Return a submitter whose tasks give the local result, or raise UsageError."""
+    submitter = _with_way_for_files(needs, submitter, survey, workers)
+    if not survey.secrets or submitter.direct:
+        return submitter
+    why = f"it mentions the secret variable ${survey.secrets[0]}"
+    if submitter.foreign or all(each.lasting_id != submitter.node for each in workers):
+        raise UsageError(
+            f"{why}, which stays on this machine, but it cannot run here. "
+            f"To send that, add: {survey.env_options}"
+        )
+    why += f". To use others, add: {survey.env_options}"
+    return submitter._replace(home_only=submitter.home_only or why)
+
+
+def _with_way_for_files(
+    needs: Needs, submitter: Submitter, survey: Survey, workers: list[Worker]
+) -> Submitter:
     if asks_for_nodes_programs(needs, submitter):
         if any(worker.lasting_id != submitter.node for worker in workers):
             _check_nodes_paths(submitter, survey)

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 from contextlib import closing
 from functools import partial
 from typing import Iterable, Iterator
@@ -17,6 +16,7 @@ from commands.adding.options import Options
 from commands.following.reasons import hopeless
 from commands.port.call import Call
 from commands.port.errors import Refused, UsageError
+from commands.software.shell_variables import shell_variables
 from node.links.services import Service
 from node.running.notice_command import ShellLine
 from records.needs import COMMAND_BYTES_MAX
@@ -25,8 +25,6 @@ from records.record import Label, NewTask, Record
 ANSWER_S = 60.0  # for the caller's node, which may have a slow disk
 NEXT_ADD_S = 2.0  # a loop adds the next task of a named job within this time
 USUAL_UMASK = 0o022
-# The caller's shell options, and what the functions export under `set -a`.
-_NOT_KEPT = re.compile(r"SHELLOPTS|BASHOPTS|leoronic__.*|")
 
 
 class Notification:
@@ -109,14 +107,16 @@ class Notification:
     async def _store(self, subject: NoticeSubject, shown: str) -> None:
         call = self._call
         caller = self._call.caller
-        exported = await caller.exported() if caller.has_variables else None
-        pairs = exported[1].items() if exported else ()
-        variables = {
-            name: text for name, text in pairs if not _NOT_KEPT.fullmatch(name)
-        }
+        found = await shell_variables(call)
+        variables = {**found.travelling, **found.settings}
         umask = USUAL_UMASK if caller.umask is None else caller.umask
         line = ShellLine(self._command, call.cwd, umask, variables)
-        notice = {"shown": shown, "subject": subject, "line": line}
+        notice = {
+            "shown": shown,
+            "subject": subject,
+            "line": line,
+            "stay": found.staying,
+        }
         stream = call.role.streams.open(call.ghost, Service.NOTICE, ANSWER_S)
         with closing(stream):
             stream.end(json.dumps(notice).encode())

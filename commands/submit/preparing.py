@@ -66,7 +66,7 @@ async def prepare(call: Call, options: Options, values: Values) -> PreparedCall:
     _check_descriptors(values)
     given = await _stdin(call, options, values.command)
     programs = await _programs(call, options)
-    shell = await _shell(call, options, values.command, needs, variables)
+    shell = await _shell(call, options, values.command, needs)
     request = (await _input_request(call, options, values, needs))._replace(
         variables=variables,
         stdin=given.text,
@@ -98,7 +98,7 @@ def _check_descriptors(values: Values) -> None:
 
 
 async def _shell(
-    call: Call, options: Options, command: str, needs: Needs, variables: dict[str, str]
+    call: Call, options: Options, command: str, needs: Needs
 ) -> Shell | None:
     """Describe the caller's shell, unless the tasks use the nodes as they are."""
     if "--staged" in options:
@@ -106,7 +106,7 @@ async def _shell(
     if options.uses_nodes_as_they_are:
         return None
     sends_variables = not machine_check.is_for_untrusted(needs)
-    return await describe_shell(call, command, sends_variables, variables)
+    return await describe_shell(call, command, sends_variables)
 
 
 def _merges_output(call: Call, options: Options) -> bool:

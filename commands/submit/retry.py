@@ -281,6 +281,9 @@ async def _renew(
     """Put the new needs of some tasks into `renewed`; return the changed files."""
     queue = call.core.queue
     node, _, directory = group.home.partition(":")
+    caller = call.core.scheduler.caller_of(records[0])
+    if caller and node not in call.core.members.present.values():
+        node = caller.node_id  # A ghost has a new id after each start.
     node = "" if node == call.core.me.node_id else node
     is_map = any(record.value for record in records)
     keys = queue.labels.get(group.label, ()) if is_map else ()
@@ -344,8 +347,11 @@ def _copying(records: list[Record]) -> Copying:
 async def _stored_shell(call: Call, group: _Group, record: Record) -> Shell | None:
     """Return the shell that added some tasks, as far as it was stored."""
     file = group.variables
-    if group.submitter is None or file is None:
-        return None if group.submitter is None else Shell()
+    if group.submitter is None:
+        return None
+    shell = Shell(staying=group.submitter.staying)
+    if file is None:
+        return shell
     path = await call.role.files.find(file.digest, file.size, "", True)
     try:
         if not isinstance(path, str):
@@ -353,4 +359,5 @@ async def _stored_shell(call: Call, group: _Group, record: Record) -> Shell | No
         values = (await call.in_thread(profile.read_variables, path)).values
     except (OSError, ValueError):
         raise SiteUnreachable("its variables are no longer stored") from None
-    return Shell(values, variables.referred_by(record.command, values))
+    referred = variables.referred_by(record.command, values)
+    return shell._replace(variables=values, referred=referred)

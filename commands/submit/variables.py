@@ -1,33 +1,31 @@
-"""The variables that a command reads, and warnings about those that are not sent.
+"""The variables that a command reads, and warnings about those that no task has.
 
-A task would find them unset, and might still succeed.
+Such a variable is not exported, or the options leave the shell's variables out.
 """
 
 from __future__ import annotations
 
 import re
 from functools import partial
-from typing import Container, Mapping
+from typing import Mapping
 
 from commands.bash import known_programs, syntax
 from commands.bash.words import literal
+from commands.inputs.input_request import InputRequest
 from commands.port.call import Call
 from commands.port.wording import quoted
-from commands.software import code_variables, exported
-from commands.software.exported import ScreenedVariables
+from commands.software import code_variables
+from commands.software.shell_variables import OURS, shell_variables
 from commands.software.survey import Shell
 
 ASKED_MAX = 10  # each is a round trip to the caller's shell
 WARNINGS_MAX = 10
-SHELLS_MAX, KNOWN_CHARS_MAX = 8, 64 << 10  # for `_known_shells`
-# These are meant for Leoronic's own command.
-_OURS = re.compile(r"LEORONIC_.*|COLUMNS|LINES")
 # Bash, a login or the node sets these for every task.
 _PROVIDED = re.compile(
     r"[0-9_].*|BASH.*|LC_.*|LANG|HOME|PATH|PWD|OLDPWD|USER|LOGNAME|SHELL"
     r"|HOSTNAME|HOSTTYPE|OSTYPE|MACHTYPE|E?UID|GROUPS|PPID|S?RANDOM|SECONDS|EPOCH.*"
     r"|LINENO|PIPESTATUS|FUNCNAME|SHLVL|SHELLOPTS|IFS|REPLY|MAPFILE|OPTARG|OPTIND"
-    r"|TERM|TMPDIR|OMP_NUM_THREADS|DISPLAY|XDG_.*|SSH_.*|" + _OURS.pattern
+    r"|TERM|TMPDIR|OMP_NUM_THREADS|DISPLAY|XDG_.*|SSH_.*|" + OURS.pattern
 )
 _MAY_READ = re.compile(r"\$|\(\(|env|ENV")
 _WORD = re.compile(r"[\w.:-]+")
@@ -36,8 +34,6 @@ _SETTERS = frozenset(
     "declare env export getopts let local mapfile printf read readarray "
     "readonly".split()
 )
-
-_known_shells: dict[bytes, ScreenedVariables] = {}  # by `Caller.exported_digest`
 
 
 class _Use:
@@ -64,46 +60,14 @@ class _Use:
                 self.inherited += code_variables.looked_up_in(code or "")
 
 
-def _assigned_before(typed: str) -> list[str]:
-    """Return the variables of a call such as SEED=1 leoronic_run ./simulate."""
-    commands = [each for each in syntax.parse(typed).commands if not each.subshells]
-    # In a trap, bash gives the text of the command that was interrupted.
-    calls = [each for each in commands[:1] if "leoronic" in "".join(each.words[:1])]
-    names = (name for command in calls for name, _ in command.assignments)
-    return [name for name in names if not _OURS.fullmatch(name)]
-
-
-async def describe_shell(
-    call: Call, command: str, sends_variables: bool, given: Container[str]
-) -> Shell:
-    """Ask the caller's shell for its exported variables. --env has `given` some."""
-    prefix, (variables, carriers) = await _exported(call)
-    # Nothing in their names suggests that these stay. Tools hide theirs behind a _.
-    unexpected = [n for n in carriers if not n.startswith("_")]
-    for name in unexpected[:WARNINGS_MAX]:
-        if sends_variables and name not in given:
-            why = f"because it contains ${carriers[name]}"
-            call.err(f"${name} is not sent, {why}. To send it, add: --env {name}")
+async def describe_shell(call: Call, command: str, sends_variables: bool) -> Shell:
+    """Ask the caller's shell for its exported variables."""
+    found = await shell_variables(call)
+    variables = found.travelling
     referred = await call.parse_aside(command, partial(referred_by, command, variables))
-    return Shell(variables, [*prefix, *referred], sends_variables)
-
-
-async def _exported(call: Call) -> tuple[list[str], ScreenedVariables]:
-    """Return the names that are assigned before the call, and all that may travel."""
-    caller = call.caller
-    if not caller.has_variables:
-        return [], ScreenedVariables()
-    digest = b"" if caller.has_assignments else await caller.exported_digest()
-    if digest in _known_shells:
-        return [], _known_shells[digest]
-    typed, everything = await caller.exported() or ("", {})
-    screened = exported.screen(everything)
-    variables = screened.variables
-    if digest and variables and sum(map(len, variables.values())) <= KNOWN_CHARS_MAX:
-        if len(_known_shells) >= SHELLS_MAX:
-            _known_shells.clear()
-        _known_shells[digest] = screened
-    return _assigned_before(typed) if caller.has_assignments else [], screened
+    return Shell(
+        variables, [*found.assigned, *referred], sends_variables, found.staying
+    )
 
 
 def referred_by(command: str, variables: Mapping[str, str]) -> list[str]:
@@ -125,12 +89,16 @@ def referred_by(command: str, variables: Mapping[str, str]) -> list[str]:
 
 
 async def warn_of_unsent(
-    call: Call, command: str, sent: Container[str], read_by_files: Mapping[str, str]
+    call: Call, command: str, request: InputRequest, read_by_files: Mapping[str, str]
 ) -> None:
     """Say which of the caller's variables the command reads without being given."""
     caller = call.caller
     if not caller.can_ask:
         return
+    found = await shell_variables(call)
+    exported = {*found.travelling, *found.staying_names}
+    is_sent = request.shell is not None and request.shell.sends_variables
+    sent = {*request.variables, *(exported if is_sent else ())}
     may_read = read_by_files or _MAY_READ.search(command)
     use = await call.parse_aside(command, partial(_Use, command if may_read else ""))
 
@@ -142,12 +110,10 @@ async def warn_of_unsent(
         if await caller.has_variable(name):
             unsent[name] = ""
     readers = {**read_by_files, **dict.fromkeys(use.inherited, "")}
-    if caller.has_assignments or any(map(is_lacking, readers)):
-        typed, names = await caller.environment()
-        unsent.update((n, "") for n in _assigned_before(typed) if n not in sent)
-        for name in filter(is_lacking, readers):
-            if name in names:
-                unsent.setdefault(name, readers[name])
+    unsent.update((name, "") for name in found.assigned if name not in sent)
+    for name in filter(is_lacking, readers):
+        if name in exported:
+            unsent.setdefault(name, readers[name])
     for name, path in list(unsent.items())[:WARNINGS_MAX]:
         where = f" and read by {quoted(path)}" if path else ""
         call.err(f"${name} is set here{where}, but is not sent. Add: --env {name}")

@@ -13,7 +13,9 @@ from node.software.job_setting import (
     setting_at_home,
     setting_elsewhere,
     setting_with_callers_programs,
+    without_own_secrets,
 )
+from node.store.home_variables import LOST, HomeVariables
 from records import node_properties
 from records.ended import Lack
 from records.features import is_older
@@ -52,6 +54,7 @@ class Equipment:
         self._environ = environ
         self._offer = offer
         self._path_of = path_of
+        self._staying = HomeVariables(environ["LEORONIC_HOME"])
         self._thread = loop.thread()
         self._settings: dict[Hashable, tuple[JobSetting, float]] = {}  # with their ends
 
@@ -73,6 +76,7 @@ class Equipment:
         if setting.unmet:
             raise ValueError(f"it no longer has {setting.unmet}")
         recorder.note(setting.missing_path, Lack.PATH)
+        recorder.note(LOST if setting.is_lost else "", Lack.VERSION)
         variables = dict(setting.variables)
         if task.stray_path or not setting.is_callers:  # The directory has another path.
             for name, value in setting.redirected.items():
@@ -126,7 +130,14 @@ class Equipment:
             setting = make(self._environ, caller)._replace(
                 redirected=caller.redirected, is_callers=True
             )
-            return setting, float("inf")
+            if not submitter.staying:
+                return setting, float("inf")
+            staying = self._staying.read(submitter.staying if is_at_home else "")
+            if staying is None:
+                return setting._replace(is_lost=True), 0.0
+            setting = without_own_secrets(setting, self._environ, caller)
+            variables = {**setting.variables, **staying.values}
+            return setting._replace(variables=variables), float("inf")
         is_beside = self._offer["site"] == submitter.site
         if is_beside or not node_properties.is_trusted(self._offer):
             submitter = submitter._replace(paths=())  # See way_rules.py.

@@ -36,6 +36,7 @@ class JobSetting(NamedTuple):
     is_callers: bool = False  # They have their caller's programs.
     unmet: str = ""  # one of the job's requirements that this machine does not meet
     missing_path: str = ""  # one outside the directory that the job spells out
+    is_lost: bool = False  # The variables that were to stay on this machine are gone.
 
 
 def setting_at_home(own: Mapping[str, str], caller: Variables) -> JobSetting:
@@ -65,6 +66,16 @@ def setting_with_callers_programs(
     return JobSetting(
         {n: v for n, v in variables.items() if not OF_DEVICES.fullmatch(n)}
     )
+
+
+def without_own_secrets(
+    setting: JobSetting, own: Mapping[str, str], caller: Variables
+) -> JobSetting:
+    """Remove the secrets with which the node was started: a local bash has none."""
+    from node.software.exported import screen  # An idle node does not need it.
+
+    names = (name for name in screen(own).staying.secrets if name not in caller.values)
+    return setting._replace(variables={**dict.fromkeys(names), **setting.variables})
 
 
 def setting_elsewhere(

@@ -7,10 +7,12 @@ tells it which of those only the removed records named. A ghost's other contents
 they may belong to tasks that this comrade has not heard of. A ghost keeps a task's
 outputs until its end is confirmed, so what it still needs is swept again later.
 
+The variables that stay on a node (home_variables.py) go when no record names them.
+
 The stream services of a ghost are:
 
     idle      answers with the `digests` that it does not need, those that are `needed`,
-              and its clock as `at`
+              the names of its idle `variables`, and its clock as `at`
     discard   digests, at: removes them, unless they were used again since
 """
 
@@ -24,6 +26,7 @@ from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Loop, clock
 from node.store import Store
+from node.store.home_variables import HomeVariables
 
 DELAY_S = 0.05  # a clean removes its records in several transactions
 LULL_S = 0.5  # after which a long one is taken to be over
@@ -51,6 +54,7 @@ class Sweeper:
         self._streams = streams
         self._store = store
         self._ghosts = ghosts
+        self._variables = HomeVariables(store.home)
         # The contents that removed records named -> how often they have been swept.
         self._released: dict[str, int] = {}
         self._is_busy = False
@@ -99,15 +103,19 @@ class Sweeper:
             answers[ghost] = await self._streams.ask(ghost, Service.IDLE, ANSWER_S)
         needed = _listed(answers.values(), "needed")
         at_ghosts = needed | _listed(answers.values(), "digests")
-        if released.isdisjoint(idle) and released.isdisjoint(at_ghosts):
+        variables = await self._loop.in_thread(self._variables.idle)
+        variables |= _listed(answers.values(), "variables")
+        if released.isdisjoint(idle | at_ghosts | variables):
             return 0.0
         reading_began = clock()
-        unnamed = await store.unnamed(idle | (released & at_ghosts))
+        unnamed = await store.unnamed(idle | variables | (released & at_ghosts))
         unnamed -= store.contents.use.needed(unnamed) | store.contents.use.unread()
         reading_s = clock() - reading_began
         await self._loop.in_thread(store.contents.drop, unnamed & idle, began)
+        await self._loop.in_thread(self._variables.drop, unnamed)
         for ghost, answer in answers.items():
             digests = list((unnamed & released).intersection(answer.get("digests", ())))
+            digests += unnamed.intersection(answer.get("variables", ()))
             for start in range(0, len(digests), DISCARD_MAX):
                 some = digests[start : start + DISCARD_MAX]
                 args = {"digests": some, "at": answer["at"]}
@@ -126,16 +134,24 @@ def _listed(answers: Iterable[Fields], field: str) -> set[str]:
 def serve_sweeps(loop: Loop, streams: Streams, store: Store) -> None:
     """Register a ghost's part."""
     contents = store.contents
+    variables = HomeVariables(store.home)
 
     async def idle(stream: Stream) -> Fields:
+        names = list(await loop.in_thread(variables.idle))
         known = contents.known()
         unneeded = known - contents.use.needed(known)
         needed = known - unneeded
-        return {"digests": list(unneeded), "needed": list(needed), "at": clock()}
+        return {
+            "digests": list(unneeded),
+            "needed": list(needed),
+            "variables": names,
+            "at": clock(),
+        }
 
     async def discard(stream: Stream, digests: list[str], at: float) -> Fields:
         unneeded = contents.known().intersection(digests) - contents.use.needed(digests)
         await loop.in_thread(contents.drop, unneeded, at)
+        await loop.in_thread(variables.drop, digests)
         return {"ok": True}
 
     streams.handlers[Service.IDLE] = idle

@@ -329,7 +329,7 @@ class FileReader:
         consent = Consent(ignores_modes=is_private_umask(own_umask()))
         privacy = PrivacyFilter(self._credentials[here], consent)
         for path in send:
-            privacy.allow(os.path.abspath(path), is_sent=True)
+            privacy.allow(os.path.abspath(path))
         for text in named:
             privacy.allow_if_private(os.path.abspath(text))
         return privacy

@@ -2,7 +2,8 @@
 
 Sending, serving and traces all ask `PrivacyFilter.reason_to_withhold`:
 
-1. A file that the user has named itself leaves.
+1. A file that the user has sent itself leaves, and so does a private file that is a
+   value of a map.
 2. Any other known credential stays.
 3. So does a file of mode 0600 or 0400, unless it is in a folder that the user has sent
    expressly, or the umask makes every file so.
@@ -135,12 +136,18 @@ class PrivacyFilter:
         for path in set(map(os.path.normpath, paths)):
             self._opened.update(folder + "/" for folder in self._closed_above(path))
 
-    def allow_file(self, path: str, real: str, status: os.stat_result) -> None:
-        """Note that the user has named a path. A directory's contents gain nothing."""
+    def reason_despite_name(
+        self, path: str, real: str, status: os.stat_result
+    ) -> Reason | None:
+        """Open the way to a path that the user has named; return why it still stays."""
         self.open_way_to(path, real)
-        if stat.S_ISREG(status.st_mode) and self.reason_to_withhold(path, real, status):
-            folder, name = os.path.split(path)  # A view has to find the link, too.
-            self._named.update([real, os.path.join(real_path(folder), name)])
+        is_file = stat.S_ISREG(status.st_mode)
+        return self.reason_to_withhold(path, real, status) if is_file else None
+
+    def allow_file(self, path: str, real: str) -> None:
+        """Let a file leave, whatever it is."""
+        folder, name = os.path.split(path)  # A view has to find the link, too.
+        self._named.update([real, os.path.join(real_path(folder), name)])
 
     def allow_if_private(self, path: str) -> None:
         """Let a private file leave, unless it is a credential."""
@@ -150,13 +157,14 @@ class PrivacyFilter:
             if is_private(mode):
                 self._opened.add(real)
 
-    def allow(self, path: str, is_sent: bool) -> None:
-        """Note that the user has named a path, with --send or otherwise."""
+    def allow(self, path: str) -> None:
+        """Note that the user has sent a path."""
         with suppress(OSError, ValueError):
-            status = os.stat(path)
-            self.allow_file(path, real_path(path), status)
-            if is_sent and stat.S_ISDIR(status.st_mode):
-                self._opened.add(real_path(path))
+            status, real = os.stat(path), real_path(path)
+            if self.reason_despite_name(path, real, status):
+                self.allow_file(path, real)
+            if stat.S_ISDIR(status.st_mode):
+                self._opened.add(real)
                 self._opened.add(os.path.normpath(path))  # for the links in it
 
 

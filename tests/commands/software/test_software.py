@@ -8,9 +8,9 @@ import pytest
 from node.software.stubs import Stubs
 
 from commands.software.called import CalledPrograms
-from commands.software.exported import travelling
 from node.running.environment import not_found_in
 from node.software import probing, system
+from node.software.exported import travelling
 from node.software.job_setting import setting_at_home, setting_elsewhere
 from node.software.profile import Catalog, Variables
 from records.needs import Needs, decode_needs, encode_needs, text_of_needs

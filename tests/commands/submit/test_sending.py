@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -195,37 +196,35 @@ def test_a_variable_that_is_set_for_the_call_is_sent_or_pointed_out(any_user):
     assert unsent(any_user, "LC_ALL=C leoronic_run --no-send sort /dev/null") == [
         "LC_ALL"
     ]
-    assert unsent(any_user, "set -eu; A_KEY=1 leoronic_add true | cat") == ["A_KEY"]
-    assert unsent(any_user, "A_KEY=1 COLUMNS=90 leoronic_run --env A_KEY true") == []
+    assert unsent(any_user, "set -eu; A=1 leoronic_add --no-send true | cat") == ["A"]
+    assert unsent(any_user, "A=1 COLUMNS=90 leoronic_run --no-send --env A true") == []
     assert unsent(any_user, "A=1; leoronic_run true B=2") == []
     assert unsent(any_user, "A=$(leoronic_run true)") == []
 
 
-def test_a_secret_that_the_code_reads_is_pointed_out(any_user):
+def test_a_secret_that_the_code_mentions_keeps_a_task_at_home(any_user):
     any_user.write(
         {
-            "run.sh": "# $NOTE\nN=${N:-1}; OWN=2; echo $N $OWN $PLAIN $HOME\n",
+            "run.sh": "N=${N:-1}; echo $N $PLAIN $HOME\n",
             "main.py": "import config\n",
             "config.py": "import os\nos.environ.get('SEED', 1)\n",
             "other.py": "import os\nos.getenv('OTHER')\n",
-            "Makefile": "OWN = 1\nN ?= 1\nall:\n\t@echo $(N) $(OWN)\n",
+            "Makefile": "all:\n\t@echo $(N)\n",
         }
     )
-    start = "export {N,SEED,OWN,NOTE,OTHER,CFLAGS}=db://ann:hush@host; "
-    start += "PLAIN=2; leoronic_run --programs node "
+    start = "export {N,SEED,OTHER,CFLAGS}=db://ann:hush@host; "
+    start += "PLAIN=2; leoronic_run --dry-run --programs node "
     for command, names in {
         "bash run.sh": ["N"],
         "python3 main.py": ["SEED"],
-        "--dry-run make": ["N", "CFLAGS"],
+        "make": ["CFLAGS", "N"],
         "bash -c 'echo $N $PLAIN'": ["N"],
         "python3 -c 'import os; os.getenv(\"SEED\")'": ["SEED"],
         "--env SEED python3 main.py": [],
-        "'N=3 bash run.sh'": [],
-        "wc run.sh config.py": [],
+        "wc main.py": [],
     }.items():
-        assert unsent(any_user, start + command) == names, command
-    err = any_user(start + "python3 main.py")[2]
-    assert "$SEED is set here and read by config.py, but is not sent." in err
+        code, _, err = any_user(start + command)
+        assert (code, re.findall(r"--env (\w+)", err)) == (0, names), command
 
 
 def test_without_dummies_a_line_that_may_miss_a_file_does_not_run(any_user):

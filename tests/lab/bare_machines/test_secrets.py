@@ -1,14 +1,10 @@
 """Made-up secrets stay on the caller's machine, and lines still have the local result.
 
-Outputs are replicated, so a line that reads a secret prints only its checksum.
+A line that reads a secret prints only its checksum, so the output does not have it.
 """
 
 import os
-import re
 import shlex
-import zlib
-from contextlib import suppress
-from pathlib import Path
 
 import pytest
 
@@ -16,6 +12,8 @@ from tests.support import requires
 from tests.support.helpers import until
 from tests.support.machines.bare_lan import CALLER, Setup, bare_lan
 from tests.support.machines.slurmlab import PATIENCE_S, Borrowing, SlurmLab
+from tests.support.samples import secrets
+from tests.support.samples.secrets import made_up
 
 pytestmark = pytest.mark.timeout(1200)  # with debootstrap
 
@@ -44,11 +42,6 @@ IN_HOME = """.netrc .kube/config dotfiles/netrc .fly/config.yml tools/settings .
     .config/pip/pip.conf .cache/huggingface/stored_tokens .ssh/key""".split()
 LISTING = "LC_ALL=C ls -A . sub"
 SHELL = "umask 022; export LC_ALL=C PATH=$PATH:~/.fly/bin\n"
-ZLIB_HEADER = re.compile(b"\x78[\x01\x5e\x9c\xda]")
-
-
-def made_up():
-    return "Made0up" + os.urandom(12).hex()
 
 
 def reading(path):
@@ -57,33 +50,13 @@ def reading(path):
     return f"""ls >/dev/null; name=$(printf '{spelled}'); cksum <"$name" """
 
 
-def forms_of(data):
-    """Yield some bytes, and what each compressed stream in them expands to."""
-    yield data
-    for header in ZLIB_HEADER.finditer(data):
-        with suppress(zlib.error):
-            yield zlib.decompressobj().decompress(memoryview(data)[header.start() :])
-
-
 def files_with(text, lan, machines):
     """Return the files with a text in it, wherever these machines' users can write."""
     tops = [machine.top for machine in machines]
     tops += [
         lan.scratch / m.name / name for m in machines for name in ("tmp", "var/tmp")
     ]
-    paths = (
-        Path(folder, name)
-        for top in tops
-        for folder, _, names in os.walk(str(top))
-        for name in names
-    )
-    found = []
-    for path in paths:
-        with suppress(FileNotFoundError):  # A workspace is being removed.
-            if not path.is_symlink() and path.is_file():
-                if any(text.encode() in form for form in forms_of(path.read_bytes())):
-                    found.append(path)
-    return found
+    return secrets.files_with(text, tops)
 
 
 def assert_kept(lan, caller):
@@ -184,14 +157,12 @@ class TestOwnMachines:
         assert commit in printed and secret not in printed
         assert_kept(lan, lan.first)
 
-    def test_a_named_credential_is_served_and_the_search_finds_it(self, lan):
+    def test_a_sent_credential_is_served_and_the_search_finds_it(self, lan):
         worker, text = lan.workers[0], made_up()
         let_work(lan, worker)
         make = f"yes {text} | head -99 >~/.ssh/named; chmod 600 ~/.ssh/named"
-        assert (
-            in_project(lan.first, f"{make}; leoronic_run 'wc -l <~/.ssh/named'")
-            == "99\n"
-        )
+        run = "leoronic_run --send ~/.ssh/named 'wc -l <~/.ssh/named'"
+        assert in_project(lan.first, f"{make}; {run}") == "99\n"
         assert files_with(text, lan, [worker])
         assert_kept(lan, lan.first)
 

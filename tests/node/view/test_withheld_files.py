@@ -226,9 +226,15 @@ def test_a_line_that_names_no_secret_sends_and_serves_none(home, line):
 @pytest.mark.parametrize(
     "line, fields, stored, outside",
     [
-        ("ls; cat .env key", {}, "work/.env .ssh/id", ""),
-        ("cat .n* sub/d*; ls", {}, "work/.npmrc work/sub/diary", ""),
-        ("true", dict(is_map=True, rows=[[".npmrc"], ["sub"]]), "work/.npmrc", ""),
+        ("ls; cat .env key .n* sub/d*", {}, "", ""),
+        ("ls", dict(sends=[".env", "key", ".n*"]), "work/.env .ssh/id work/.npmrc", ""),
+        ("true", dict(is_map=True, rows=[[".npmrc"], ["sub"], ["key"]]), "", ""),
+        (
+            "cat ./{} {}/diary",
+            dict(is_map=True, rows=[[".env"], ["sub"], ["../data/diary"]]),
+            "work/.env",
+            "data/diary",
+        ),
         (
             "true",
             dict(sends=["sub", "../data", "~/.ssh"]),
@@ -241,12 +247,7 @@ def test_a_line_that_names_no_secret_sends_and_serves_none(home, line):
             "work/sub/diary work/sub/id_rsa",
             "",
         ),
-        (
-            "cat ~/.netrc ../data/*",
-            dict(sends=["~/.ssh/id"]),
-            "",
-            "dotfiles/netrc data/diary .ssh/id",
-        ),
+        ("cat ~/.netrc ../data/*", dict(sends=["~/.ssh/id"]), "", ".ssh/id"),
         (
             "ls",
             dict(umask=0o077),
@@ -273,10 +274,23 @@ def test_a_task_without_views_and_dummies_is_sent_whole_folders(home, fields):
     assert Job(home, "ls", **fields).stored() >= {"work/.env", "work/.npmrc"}
 
 
-def test_a_withheld_file_is_an_omission_unless_it_is_named_too(home):
+def test_a_withheld_file_is_an_omission_unless_it_is_sent_too(home):
     (home / "work/sub/a-target").unlink()
-    (part,) = Job(home, "ls sub; cat sub/id_rsa", is_dry_run=True).chosen.parts
+    (part,) = Job(home, "ls sub", sends=["sub/id_rsa"], is_dry_run=True).chosen.parts
     assert list(part.omitted) == [("sub/diary", Reason.PRIVATE, True)]
+
+
+@pytest.mark.parametrize(
+    "line, word",
+    [
+        (". ./.env", "./.env"),
+        ("ssh -i ~/.ssh/id host", "'~/.ssh/id'"),
+        ("cat ../data/d*", "'../data/d*'"),
+        ("ls sub; echo >.env", ""),
+    ],
+)
+def test_a_line_that_names_a_withheld_file_stays_at_home(home, line, word):
+    assert Job(home, line).needs.submitter.home_only.partition("--send ")[2] == word
 
 
 def test_the_modes_in_an_environment_that_is_all_private_say_nothing(home):

@@ -155,8 +155,9 @@ def test_a_variable_that_awk_reads_is_sent_or_named(caller, words):
     (caller.folder / "s.awk").write_text(
         'BEGIN { print ENVIRON["SORT_KEY"] ENVIRON["API_KEY"] }'
     )
-    code, out, err = caller.sh(f"export SORT_KEY=2 API_KEY=3; leoronic_run awk {words}")
-    assert (code, out) == (0, "2\n") and "Add: --env API_KEY" in err, err
+    run = "export SORT_KEY=2 API_KEY=3; leoronic_run"
+    assert "add: --env API_KEY" in caller.sh(f"{run} --dry-run awk {words}")[2]
+    assert caller.check(f"{run} --env API_KEY awk {words}") == "23\n"
 
 
 @in_ways(Way.FULL, Way.PLAIN)
@@ -221,7 +222,7 @@ def test_a_dry_run_describes_the_way(caller):
         assert "your programs and files" in err and "left out" not in err
 
 
-def test_git_has_its_settings_and_no_variable_has_a_secret(caller):
+def test_git_has_its_settings_and_secrets_are_only_at_home(caller):
     requires.programs("git")
     code, out, err = caller.sh(
         """export API_KEY=hush-4f9a1c77 GIT_CONFIG_COUNT=2
@@ -231,9 +232,7 @@ def test_git_has_its_settings_and_no_variable_has_a_secret(caller):
         leoronic_run 'git config user.name && env'"""
     )
     assert code == 0 and out.startswith("Ann\n"), err
-    assert "hush" not in out and "DIRENV_DIFF" not in out
-    assert "$ARGS is not sent, because it contains $API_KEY" in err
-    assert "add: --env ARGS" in err
+    assert ("hush" in out) == ("DIRENV_DIFF" in out) == (caller.way is Way.LOCAL)
 
 
 def test_a_closed_folder_is_read_elsewhere_only_if_the_line_names_a_file_in_it(caller):

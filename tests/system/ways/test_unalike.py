@@ -370,11 +370,14 @@ EXPORTS = (
 @pytest.mark.parametrize("node", ["laptop", "old1", "old2"])
 def test_exported_variables_are_sent_unless_they_are_secret_or_local(cluster, node):
     line = f"leoronic_run --on {node} --env B=given '{SHOW}' | tr '\\377' F"
-    code, out, err = cluster.sh(EXPORTS + line)
     is_home = node == "laptop"
+    if not is_home:
+        assert "add: --env MY_TOKEN --env URL" in cluster.sh(EXPORTS + line)[2]
+        line = line.replace("$MY_TOKEN|$URL", "|")
+    code, out, _ = cluster.sh(EXPORTS + line)
+    staying = ":9|hush|db://ann:hush@host|x" if is_home else "|||"
     home = "/home/ann" if is_home else getattr(cluster, node).top
-    assert (code, out) == (0, f'one\n "two" F|given|9|{home}||||{"x" * is_home}\n')
-    assert [m.split()[1] for m in messages(err)] == ["$MY_TOKEN", "$URL"]
+    assert (code, out) == (0, f'one\n "two" F|given|9|{home}|{staying}\n')
 
 
 SHELL_OPTIONS = [

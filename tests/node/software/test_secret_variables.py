@@ -9,7 +9,7 @@ import zlib
 
 import pytest
 
-from commands.software.exported import screen, travelling
+from node.software.exported import screen, travelling
 from tests.support import requires
 
 KEY = "sk-4f9a1c77e02b"
@@ -45,8 +45,10 @@ def test_no_copy_of_a_secret_is_sent(name, value):
     assert travelling({**SECRETS, name: value, "SEED": "1"}) == {"SEED": "1"}
 
 
-def test_a_variable_that_stays_for_its_contents_is_named():
-    assert screen({**SECRETS, "ARGS": KEY}).carriers == {"ARGS": "API_KEY"}
+def test_what_does_not_travel_stays_unless_each_task_has_its_own():
+    staying = {"API_KEY": KEY, "ARGS": KEY, "DISPLAY": ":0"}
+    screened = screen({**staying, "SEED": "1", "PWD": "/a", "TMPDIR": "/b"})
+    assert screened == ({"SEED": "1"}, (staying, ["API_KEY", "ARGS"]), {"TMPDIR": "/b"})
 
 
 def test_a_chance_resemblance_keeps_nothing_back():
@@ -88,5 +90,6 @@ def test_git_works_with_all_its_settings_but_the_secret_one(tmp_path, key, value
         ["git", "config", "--list"], env=sent, cwd=str(tmp_path), text=True
     )
     assert listed.splitlines()[-3:] == ["=".join(each) for each in ordinary.items()]
+    assert {**sent, **screen(exported).staying.values} == exported
     assert KEY not in str(sent) and "insteadof=\n" not in listed
     assert not travelling({"GIT_CONFIG_PARAMETERS": f"'a.b'='c' '{key}'='{value}'"})

@@ -1,6 +1,6 @@
-"""Which of the caller's exported variables go with a task. Pure.
+"""Which of the caller's exported variables travel, and which stay at home. Pure.
 
-job_setting.py decides which of those only the caller's own machine uses.
+job_setting.py decides which of the former another machine uses.
 """
 
 from __future__ import annotations
@@ -8,23 +8,26 @@ from __future__ import annotations
 import re
 from typing import Mapping
 
-from commands.software.secret_variables import Secrets, looks_secret
+from node.software.secret_variables import Secrets, looks_secret
+from node.store.home_variables import Staying
 from records.compat import NamedTuple
 
 LIMITS_AS_PRINTED = "leoronic__limits"  # by `ulimit -Ssn`; see leoronic_utilities
-# They describe a login, a terminal or one shell, or every task gets its own.
+# Every task has its own, or they configure Leoronic's commands.
+_SETTING = re.compile(r"TMPDIR|TMP|TEMP|SHLVL|LEORONIC_\w*")
+# They describe one bash. Under `set -a`, leoronic_utilities exports its own names.
+_OF_A_BASH = re.compile(
+    r"PWD|OLDPWD|SHELLOPTS|BASHOPTS"
+    r"|_(?:[a-z]\w*)?|(?:BASH_FUNC_)?leoronic_.*|BASH_FUNC_leoronic%%|"
+)
+# They describe a login or a terminal, and so are true only on the caller's machine.
 _OF_A_LOGIN = re.compile(
     r"DISPLAY|WAYLAND_DISPLAY|XAUTHORITY|WINDOWID|SESSION_MANAGER|DESKTOP_\w+|DBUS_\w+"
     r"|XDG_(?:RUNTIME_DIR|SESSION\w*|SEAT\w*|VTNR)|SSH_\w+|GPG_\w+|SUDO_\w+|SLURM_\w+"
-    r"|INVOCATION_ID|JOURNAL_STREAM|NOTIFY_SOCKET|HOST|HOSTNAME|MAIL|TMPDIR|TMP|TEMP"
+    r"|INVOCATION_ID|JOURNAL_STREAM|NOTIFY_SOCKET|HOST|HOSTNAME|MAIL"
     r"|TERM|COLORTERM|TERMCAP|TMUX\w*|STY|COLUMNS|LINES|PS[0-4]|PROMPT_COMMAND"
-    r"|PWD|OLDPWD|SHLVL|SHELLOPTS|BASHOPTS|LEORONIC_\w*"
-    # Under `set -a`, the functions of leoronic_utilities export their own.
-    r"|_(?:[a-z]\w*)?|(?:BASH_FUNC_)?leoronic_.*|BASH_FUNC_leoronic%%"
-)
-# A prompt hook saves the environment in these, in order to restore it after a `cd`.
-_OF_A_PROMPT_HOOK = re.compile(
-    r"DIRENV_(?:DIFF|WATCHES)|__(?:MISE|RTX)_(?:DIFF|SESSION|WATCH)|__shadowenv_data"
+    # A prompt hook saves the environment in these, in order to restore it after a `cd`.
+    r"|DIRENV_(?:DIFF|WATCHES)|__(?:MISE|RTX)_(?:DIFF|SESSION|WATCH)|__shadowenv_data"
 )
 # Without these no task would work, even if a password happens to be the user's name.
 _ESSENTIAL = frozenset(["PATH", "HOME", "USER", "LOGNAME"])
@@ -33,40 +36,40 @@ _GIT_PARAMETER = re.compile(r"'([^'=]+)'?='?([^']*)")  # as `git -c` exports the
 UNUSED_GIT_KEY = "leoronic.withheld"
 
 
-class ScreenedVariables(NamedTuple):
+class Screened(NamedTuple):
     """What becomes of a shell's exported variables."""
 
-    variables: Mapping[str, str] = {}  # may be stored in the queue and given to tasks
-    # The variables that stay only because they contain a secret, each with its name.
-    carriers: Mapping[str, str] = {}
+    travelling: Mapping[str, str]  # may be stored in the queue and given to any task
+    staying: Staying  # laid over those on the caller's machine
+    settings: Mapping[str, str]  # for no task, but for a command of --notify
 
 
-def screen(exported: Mapping[str, str]) -> ScreenedVariables:
+def screen(exported: Mapping[str, str]) -> Screened:
     """Decide which variables travel."""
+    settings = {name: exported[name] for name in filter(_SETTING.fullmatch, exported)}
     wanted = {
         name: value
         for name, value in exported.items()
-        if not (_OF_A_LOGIN.fullmatch(name) or _OF_A_PROMPT_HOOK.fullmatch(name))
+        if not (name in settings or _OF_A_BASH.fullmatch(name))
     }
-    withheld = {name: wanted[name] for name in wanted if _is_secret(name, wanted)}
-    secrets = Secrets(withheld)
+    general = [name for name in wanted if not _OF_A_LOGIN.fullmatch(name)]
+    secrets = {name: wanted[name] for name in general if _is_secret(name, wanted)}
+    found_in = Secrets(secrets).found_in
     variables = {}
-    carriers = {}
-    for name, value in wanted.items():
-        if name not in withheld:
-            secret = "" if name in _ESSENTIAL else secrets.found_in(value)
-            if secret:
-                carriers[name] = secret
-            else:
-                variables[name] = value
+    for name in general:
+        if name in secrets or (name not in _ESSENTIAL and found_in(wanted[name])):
+            secrets[name] = wanted[name]
+        else:
+            variables[name] = wanted[name]
     _complete_git_settings(variables, exported)
+    staying = {n: value for n, value in wanted.items() if variables.get(n) != value}
     _adapt_to_task(variables, exported)
-    return ScreenedVariables(variables, carriers)
+    return Screened(variables, Staying(staying, sorted(secrets)), settings)
 
 
 def travelling(exported: Mapping[str, str]) -> Mapping[str, str]:
-    """Return the variables that may be stored in the queue and given to tasks."""
-    return screen(exported).variables
+    """Return the variables that may be stored in the queue and given to any task."""
+    return screen(exported).travelling
 
 
 def _is_secret(name: str, exported: Mapping[str, str]) -> bool:

@@ -1,0 +1,240 @@
+"""Secret variables and private files give the local result, and stay on their machine.
+
+Each test searches the disks of the other nodes for the bytes.
+"""
+
+import os
+import shutil
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from tests.support.clusters.distant_worker import distant_cluster
+from tests.support.helpers import until
+from tests.support.samples.secrets import files_with, made_up
+
+STAYS = "only this machine runs the job, since it "
+
+
+class User:
+    """A shell at the comrade or at the ghost of a cluster with one other worker."""
+
+    def __init__(self, cluster, is_at_ghost):
+        self.cluster = cluster
+        self.node = cluster.ghosts[0] if is_at_ghost else cluster.home
+        self.folder = Path(tempfile.mkdtemp(dir=str(cluster.top)))
+        self.folder.chmod(0o755)
+        self.secret = made_up()
+        self._is_at_ghost = is_at_ghost
+
+    def sh(self, script):
+        start = f"umask 022; secret={self.secret}\n"
+        return self.cluster.sh(start + script, self.folder, self._is_at_ghost)
+
+    def check(self, script):
+        code, out, err = self.sh("set -e\n" + script)
+        assert code == 0, err
+        return out
+
+    def only_worker(self):
+        """Drain the user's node."""
+        self.check("leoronic_drain")
+        self.await_ready(self.cluster.worker)
+
+    def both(self):
+        self.check("leoronic_undrain")
+        self.await_ready(self.cluster.worker, self.node)
+
+    def await_ready(self, *nodes):
+        wanted = sorted(node.address for node in nodes)
+        comrades = self.cluster.nodes
+        until(
+            "they are ready", lambda: all(sorted(c.ready()) == wanted for c in comrades)
+        )
+
+    def leaks(self):
+        """Return the files of the other nodes that have the secret."""
+        nodes = [*self.cluster.nodes, *self.cluster.ghosts]
+        others = [node for node in nodes if node is not self.node]
+        tops = [top for node in others for top in (node.home, node.directory)]
+        return files_with(self.secret, tops)
+
+    def restart(self):
+        self.node.stop()
+        self.node.start()
+        self.await_ready(self.cluster.worker, self.node)
+
+
+@pytest.fixture(
+    scope="module",
+    params=[
+        pytest.param(False, id="copies", marks=pytest.mark.medium),
+        pytest.param(True, id="views", marks=pytest.mark.slow),
+    ],
+)
+def cluster(request, tmp_path_factory):
+    with distant_cluster(tmp_path_factory, 111, request.param) as started:
+        started.has_views = request.param
+        yield started
+
+
+def user_of(cluster, is_at_ghost):
+    user = User(cluster, is_at_ghost)
+    user.both()
+    yield user
+    user.only_worker()
+    cluster.home.empty_queue()
+
+
+@pytest.fixture
+def user(cluster):
+    yield from user_of(cluster, False)
+
+
+@pytest.fixture(params=["comrade", "ghost"])
+def any_user(cluster, request):
+    yield from user_of(cluster, request.param == "ghost")
+
+
+# --- variables ------------------------------------------------------------------------
+
+
+def test_a_job_that_mentions_a_secret_has_it_at_home(any_user):
+    user = any_user
+    files = {
+        "main.py": "import part\n",
+        "part.py": "import os\nprint(len(os.environ.get('API_TOKEN', '')))\n",
+        "form.txt": "API_TOKEN\n",
+        "a": "ax\nb\n",
+    }
+    for name, text in files.items():
+        (user.folder / name).write_text(text)
+    size = f"{len(user.secret)}\n"
+    start = 'export API_TOKEN=$secret; export ARGS="-u $API_TOKEN"\n'
+    start += "size() { echo ${#API_TOKEN}; }; export -f size; leoronic_"
+    for line, name in {
+        "run 'echo ${#API_TOKEN}'": "API_TOKEN",
+        "run 'echo $((${#ARGS} - 3))'": "ARGS",
+        "run python3 main.py": "API_TOKEN",
+        "run size": "API_TOKEN",
+        "run 'xargs printenv <form.txt | wc -L'": "API_TOKEN",
+        "map 'printenv {} | wc -L' -- API_TOKEN": "API_TOKEN",
+    }.items():
+        code, out, err = user.sh(start + line)
+        assert (code, out) == (0, size), err
+        assert err.count(STAYS) == 1 and f"add: --env {name}\n" in err, err
+    edit = """'grep -v "$KEY" {} >t; mv t {}'"""
+    assert user.check(start + "run --direct 'echo ${#API_TOKEN}'") == size
+    assert user.check(f"export KEY=x; leoronic_map {edit} -- a; cat a") == "b\n"
+    assert user.leaks() == []
+
+
+def test_a_job_that_mentions_none_runs_elsewhere_without_it(user):
+    user.only_worker()
+    out = user.check("export KEY=$secret SHADE=blue; leoronic_run 'env; : MY_KEY_2'")
+    assert "SHADE=blue" in out and user.secret not in out
+    assert user.leaks() == []
+
+
+def test_env_sends_a_secret_and_without_it_another_machine_is_refused(user):
+    line = f"export KEY=$secret; leoronic_add --on {user.cluster.worker.address} "
+    code, out, err = user.sh(line + "'echo $KEY'")
+    assert (code, out) == (2, "") and "add: --env KEY" in err
+    assert user.leaks() == []
+    line = line.replace("_add", "_run")
+    assert user.check(line + "--env KEY 'echo $KEY'") == user.secret + "\n"
+    assert user.leaks() != []
+
+
+def test_a_secret_outlasts_a_restart_and_a_retry_and_its_loss_is_a_failure(any_user):
+    user = any_user
+    user.only_worker()
+    line = "'test -e ok && echo ${#KEY} ${OWN_TOKEN-none} $DISPLAY'"
+    user.check(f"KEY=$secret DISPLAY=:9 leoronic_add --name first --at +1s {line}")
+    user.node.env["OWN_TOKEN"] = "of-the-node"
+    user.restart()
+    del user.node.env["OWN_TOKEN"]
+    assert user.sh("leoronic_wait first")[0] == 1
+    user.check("touch ok; leoronic_wait $(leoronic_retry first)")
+    expected = f"{len(user.secret)} none :9\n"
+    assert user.check("leoronic_logs first") == expected
+    user.only_worker()
+    user.check(f"KEY=another leoronic_add --name second {line}")
+    shutil.rmtree(str(user.node.home / "variables"))
+    user.both()
+    for script in "leoronic_wait second", "leoronic_wait $(leoronic_retry second)":
+        code, _, err = user.sh(script)
+        assert code == 1 and "no longer stored" in err.splitlines()[-1], err
+    assert user.leaks() == []
+
+
+def test_resume_runs_a_value_again_for_another_secret(user):
+    line = "leoronic_map --resume 'echo $KEY >{}' -- a; cat a\n"
+    user.check(f"export KEY=one; {line}")
+    before = (user.folder / "a").stat().st_ino
+    user.check(f"export KEY=one OTHER_TOKEN=1; {line}")
+    assert (user.folder / "a").stat().st_ino == before
+    assert user.check(f"export KEY=two; {line}").endswith("two\n")
+
+
+def test_a_notification_has_the_secret(any_user):
+    line = "KEY=$secret leoronic_run --notify 'echo $KEY >told' true; cat told"
+    assert any_user.check(line) == any_user.secret + "\n"
+    assert any_user.leaks() == []
+
+
+def test_clean_removes_the_secrets_of_the_tasks_that_it_removes(any_user):
+    user = any_user
+    user.check("KEY=$secret leoronic_run true")
+    user.check("KEY=other leoronic_add --at +1h true")
+    for path in (user.node.home / "variables").iterdir():
+        os.utime(str(path), (0, 0))
+    assert files_with(user.secret, [user.node.home])
+    user.check("leoronic_clean")
+    until("it is gone", lambda: not files_with(user.secret, [user.node.home]))
+    assert len(os.listdir(str(user.node.home / "variables"))) == 1
+
+
+# --- private files --------------------------------------------------------------------
+
+PLANT = """echo "RATE=$secret" >.env; mkdir -p sub; cp .env sub/notes; cp .env .netrc
+chmod 600 .env sub/notes; echo 'wc -L <sub/notes' >count.sh
+"""
+
+
+def test_a_task_that_needs_a_private_file_runs_at_home(any_user):
+    user = any_user
+    user.check(PLANT)
+    size = len(user.secret)
+    for line, expected in {
+        "run '. ./.env; echo ${#RATE}'": size,
+        "run 'cat sub/n* | wc -L'": size + 5,
+        "run 'wc -L <.netrc'": size + 5,
+        "map 'wc -L <{}' -- .netrc": size + 5,
+        "map 'wc -L <{}/notes' -- sub": size + 5,
+    }.items():
+        code, out, err = user.sh("leoronic_" + line)
+        assert (code, out) == (0, f"{expected}\n"), err
+        assert err.count(STAYS) == 1 and "add: --send " in err, err
+    user.only_worker()
+    user.check("leoronic_add --name hidden bash count.sh")
+    until("it is void", lambda: "private" in user.check("leoronic_why hidden"))
+    user.both()
+    assert user.check("leoronic_wait hidden; leoronic_logs hidden") == f"{size + 5}\n"
+    assert user.leaks() == []
+
+
+def test_a_private_file_is_edited_at_home_and_resume_notices_a_change(user):
+    line = "leoronic_map --resume 'cat .env >{}' -- a\n"
+    user.check(f"echo 1 >.env; chmod 600 .env; {line} leoronic_run sed -i s/1/2/ .env")
+    assert user.check(f"{line} cat a; stat -c %a .env") == "2\n600\n"
+
+
+@pytest.mark.parametrize(
+    "line", ["map 'wc -L <{}' -- .env", "run --send .netrc 'wc -L <.netrc'"]
+)
+def test_a_value_or_send_releases_a_file(user, line):
+    user.only_worker()
+    assert user.check(f"{PLANT} leoronic_{line}") == f"{len(user.secret) + 5}\n"
+    assert user.leaks() != []
