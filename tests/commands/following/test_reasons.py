@@ -7,7 +7,7 @@ from commands.machines.nodes import node_rows
 from records.ended import Ended, Lack, Void
 from records.needs import File, Needs
 from records.record import NewTask, Phase
-from records.submitter import CATALOG_NAME, Submitter
+from records.submitter import DIRECTORY_NAME, Submitter
 from tests.support.fakes.offline_comrade import GIB, OfflineComrade, task
 from tests.support.samples.sample_members import B, facts, process
 
@@ -56,18 +56,18 @@ def test_a_resource_that_no_node_has_is_named_with_the_largest_amount(
 
 
 def test_an_input_that_the_user_never_named_is_described_in_words(comrade):
-    catalog = File(CATALOG_NAME, "c" * 64, 9, 0)
-    needs = Needs(cores=3, files=(catalog,))  # Only the other node has three cores.
+    listing = File(DIRECTORY_NAME, "c" * 64, 9, 0)
+    needs = Needs(cores=3, files=(listing,))  # Only the other node has three cores.
     comrade.core.add(lambda acked: None, [NewTask("true", needs, "late")], 1.0)
     comrade.settle()
-    add_other_comrade(comrade, awaits=[catalog.digest])
-    assert "old2: waits for the list of the caller's programs" in why(comrade, "late")
+    add_other_comrade(comrade, awaits=[listing.digest])
+    assert "old2: waits for the list of the caller's files" in why(comrade, "late")
 
 
 @pytest.mark.parametrize(
     "kind, subject",
     [
-        (Lack.PROGRAM, "programs"),
+        (Lack.PATH, "programs"),
         (Lack.FILE, "the caller's machine"),
         (Lack.HOME, "the caller's machine"),
     ],

@@ -14,12 +14,12 @@ from tests.support.samples import git_cases
 
 
 @pytest.fixture
-def find(tmp_path):
+def search(tmp_path):
     for path in ("ann/work/lib/x.h", "ann/work/src/a.c", "ann/conf", "my data/set/a"):
         (tmp_path / path).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / path).write_text("x")
 
-    def find(text, file=""):
+    def search(text, file=""):
         text = text.replace("TOP", str(tmp_path))
         line = "true" if file else text
         tree = Tree(str(tmp_path / "ann/work"), lambda path: False)
@@ -28,9 +28,14 @@ def find(tmp_path):
             outside.add_mention(mention)
         outside.add_code(file, file and text)
         outside.add_repositories(["lib/x.h"], {})
-        return outside.applied_to(Submitter())
+        return outside
 
-    return find
+    return search
+
+
+@pytest.fixture
+def find(search):
+    return lambda *args: search(*args).applied_to(Submitter())
 
 
 @pytest.mark.parametrize(
@@ -50,10 +55,31 @@ def find(tmp_path):
         ("CFLAGS = -I../include", "Makefile", "../include", False),
         ("open(os.path.join('..', name))", "s.py", "..", False),
         ('#include "../../conf"', "src/a.c", "../../conf", False),
+        ("top = Path(__file__).parent.parent", "s.py", "..", False),
+        ("top = Path(__file__).resolve().parents[1]", "s.py", "..", False),
+        ("top = dirname(os.path.dirname(__file__))", "s.py", "..", False),
     ],
 )
-def test_a_path_through_the_parent_is_found(find, text, file, above, is_certain):
-    assert find(text, file) == Submitter(above=above, needs_view=is_certain)
+def test_a_path_through_the_parent_is_found(search, text, file, above, is_certain):
+    outside = search(text, file)
+    assert outside.applied_to(Submitter()) == Submitter(above=above)
+    assert outside.needed_above == (above if is_certain else "")
+
+
+@pytest.mark.parametrize(
+    "text, file, path",
+    [
+        ("open('TOP/ann/work/lib/x.h')", "s.py", "/lib/x.h"),
+        ("echo 1 >TOP/ann/work/new", "s.sh", "/new"),
+        ("cd TOP/ann/work", "s.sh", ""),
+    ],
+)
+def test_code_that_spells_out_the_real_directory_cannot_use_a_copy(
+    search, tmp_path, text, file, path
+):
+    outside = search(text, file)
+    assert outside.applied_to(Submitter()).above == f"{tmp_path}/ann/work{path}"
+    assert not outside.needed_above
 
 
 @pytest.mark.parametrize(
@@ -98,6 +124,7 @@ def test_a_worker_is_to_look_for_an_absolute_path(find, tmp_path, text, file, pa
         ("#!/bin/sh\n# ../x ~/y\n[[ a =~ b ]]  # or ../z\ngit diff a..b HEAD~", "s.sh"),
         ("$JAVA_HOME/bin/java; /bin/cat a/b; curl http://a.example/etc/passwd", "s.sh"),
         ("from .. import x\ny = ~mask / 2\nprint('...')", "s.py"),
+        ("here = Path(__file__).parent / 'lib'", "s.py"),
         ("lm(y ~ x)", "s.R"),
         ("print if $x =~ /a/ for 1 .. 9", "s.pl"),
         ('#include "../lib/x.h"', "src/a.c"),

@@ -23,6 +23,10 @@ OBSTACLES = [
     abilities.NO_LISTENER,
 ]
 UNKNOWN = "the trial mount failed: \033[2J" + "very " * 20 + "oddly"
+LEFT_OUT = [
+    "Your jobs leave out old2, where your programs cannot run.",
+    "  To use the programs that are installed there, add: --programs any",
+]
 
 
 @pytest.fixture
@@ -38,6 +42,7 @@ def comrade():
     comrade = OfflineComrade()
     comrade.streams.ask = answer
     comrade.core.executor.offer.update(viewless="", system=SYSTEM, site="here")
+    comrade.core.executor.offer["architecture"] = "x86_64"
     comrade.core.refresh()
     comrade.settle()
     return comrade
@@ -123,29 +128,41 @@ def test_doctor_names_the_kernel_for_ubuntu_20_04(comrade):
 
 def test_debian_11_is_advised_to_upgrade_since_its_newer_kernel_is_gone(comrade):
     lines = doctor_on_old_kernel(comrade, "Debian 11 on x86_64")
-    assert lines[2:-1] == [
+    assert lines[2:-3] == [
         "To change that, upgrade its system to Debian 12 or the like."
     ]
 
 
 def test_doctor_suggests_nothing_for_an_obstacle_that_it_does_not_know(comrade):
     link_old2(comrade, UNKNOWN)
-    note, _, _ = shown(comrade, "doctor", tty="")
+    note, _, *rest, _ = shown(comrade, "doctor", tty="")
+    assert rest == LEFT_OUT
     assert note.startswith("old2 ") and note.endswith("oddly") and "\033" not in note
 
 
 @pytest.mark.parametrize(
-    "offer",
+    "offer, note",
     [
-        {},
-        {"viewless": abilities.IS_OFF},
-        {"viewless": abilities.NO_DEVICE, "tags": ["borrowed", "slurm-7"]},
+        ({}, []),
+        ({"viewless": abilities.IS_OFF}, LEFT_OUT),
+        ({"architecture": "aarch64"}, LEFT_OUT),
+        ({"viewless": abilities.IS_OFF, "site": "here"}, []),
+        (
+            {
+                "viewless": abilities.NO_DEVICE,
+                "tags": ["borrowed", "slurm-7"],
+                "lease": 3600,
+            },
+            [],
+        ),
     ],
-    ids=["it has views", "they are switched off", "it is borrowed"],
+    ids=["views", "switched off", "other architecture", "same machine", "borrowed"],
 )
-def test_doctor_is_silent_about_views_if_there_is_nothing_to_fix(comrade, offer):
+def test_with_nothing_to_fix_doctor_only_names_the_machines_that_jobs_leave_out(
+    comrade, offer, note
+):
     link_old2(comrade, **offer)
-    assert shown(comrade, "doctor") == ["2 nodes, all is well"]
+    assert shown(comrade, "doctor") == [*note, "2 nodes, all is well"]
 
 
 # --- leoronic_why ---------------------------------------------------------------------
@@ -249,7 +266,7 @@ def test_why_says_why_a_running_task_has_a_plain_workspace(comrade):
 @pytest.mark.parametrize(
     "kind, lack, text",
     [
-        (Lack.PROGRAM, "convert", "that machine lacks convert"),
+        (Lack.PATH, "/data/a", "that machine lacks /data/a"),
         (Lack.FILE, "data.csv", "it needs data.csv, which was not sent"),
         *((kind, "a clause", "a clause") for kind in (Lack.CALLER, Lack.SERVER)),
         *((kind, "a clause", "a clause") for kind in (Lack.HOME, Lack.NO_VIEW)),

@@ -2,21 +2,17 @@
 
 import os
 import shutil
-import subprocess
 
 import pytest
-from node.software.stubs import Stubs
 
 from commands.software.called import CalledPrograms
-from node.running.environment import not_found_in
 from node.software import probing, system
 from node.software.exported import travelling
 from node.software.job_setting import setting_at_home, setting_elsewhere
-from node.software.profile import Catalog, Variables
+from node.software.profile import Variables
 from records.needs import Needs, decode_needs, encode_needs, text_of_needs
 from records.submitter import Submitter
 from tests.support import requires
-from tests.support.helpers import until
 
 
 # A name with ! is certain to be called.
@@ -122,14 +118,11 @@ def test_the_nodes_lc_all_does_not_override_the_callers_language():
     }
 
 
-def test_without_the_callers_locale_sort_is_missing_and_utf_8_still_works():
+def test_without_the_callers_locale_utf_8_still_works():
     requires.programs("locale")
-    name = "xx_XX.UTF-8"
-    catalog = Catalog(["sort", "wc"], {"locale " + name: ["sort"]}, (), [name])
-    own, caller = {"PATH": os.environ["PATH"]}, Variables({"LANG": name})
-    setting = setting_elsewhere(own, Submitter(), catalog, caller, {})
-    assert setting.variables == {"LANG": "C.UTF-8"} and not setting.absent
-    assert setting.unsuitable == {"sort": "the locale " + name}
+    own, caller = {"PATH": os.environ["PATH"]}, Variables({"LANG": "xx_XX.UTF-8"})
+    setting = setting_elsewhere(own, Submitter(), caller, {})
+    assert setting.variables == {"LANG": "C.UTF-8"} and not setting.unmet
 
 
 def test_a_program_needs_its_architecture_and_the_versions_of_its_libraries():
@@ -154,43 +147,6 @@ def test_a_script_needs_its_interpreter(tmp_path, start, expected):
     (tmp_path / "s").write_bytes(start)
     needs = probing.requirements_of_file(str(tmp_path / "s"))
     assert needs == ["program " + name for name in expected]
-
-
-def test_a_folders_programs_follow_installing_and_chmod(tmp_path):
-    (tmp_path / "tool").touch()
-    (tmp_path / "folder").mkdir()
-    os.utime(str(tmp_path), (1e9, 1e9))
-    assert probing.programs_in(str(tmp_path)) == set()
-    (tmp_path / "tool").chmod(0o755)
-    assert probing.programs_in(str(tmp_path)) == {"tool"}
-    (tmp_path / "other").symlink_to("tool")
-    assert probing.programs_in(str(tmp_path)) == {"tool", "other"}
-
-
-def test_stubs_avoid_a_place_that_a_path_cannot_name_and_report_their_caller(tmp_path):
-    places = [tmp_path / "a:b", tmp_path / "it's usable"]
-    for place in places:
-        place.mkdir()
-    stubs = Stubs(list(map(str, places)), shutil.which("bash"))
-    folder = stubs.folder_for(frozenset(["con vert"]), is_last=True)
-    assert folder.startswith(str(places[1]))
-    with subprocess.Popen([folder + "/con vert"], env={}) as process:
-        (call,) = until("it reports", lambda: list(stubs.calls()))
-        assert process.poll() is None
-        process.kill()
-    assert call.name == "con vert" and os.getpid() in call.pids
-    stubs.remove()
-    assert not [path for place in places for path in place.iterdir()]
-
-
-def test_messages_about_missing_programs_are_recognised():
-    errors = (
-        "s.sh: line 2: convert: command not found\nsh: 1: ffmpeg: not found\n"
-        "env: \u2018Rscript\u2019: No such file or directory\n"
-        "make: gcc: Command not found\n"
-        "FileNotFoundError: [Errno 2] No such file or directory: 'pdftotext'\n"
-    )
-    assert not_found_in(errors) == "convert ffmpeg Rscript gcc pdftotext".split()
 
 
 def test_a_submitter_survives_its_encoding_and_a_link_cannot_leave_the_workspace():

@@ -5,11 +5,16 @@ from itertools import product
 import pytest
 
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.jobs.verdicts import ANY_VIEW, ELSEWHERE, full_view_on
+from cluster.scheduling.jobs.verdicts import (
+    ANY_VIEW,
+    COPY_AT_HOME,
+    INDIRECT,
+    full_view_on,
+)
 from cluster.scheduling.rules.way_choice import choose_way
 from conditions import Condition
 from records.needs import Needs
-from records.record import Checking, Phase, Restrictions
+from records.record import Phase, Restrictions
 from records.submitter import MINE, NODE, Submitter
 from records.ways import Way
 from tests.support.fakes.scheduler_bench import Bench, W
@@ -40,6 +45,9 @@ TASKS = {
     "a program of the caller's": ({"required": ("program convert",)}, ()),
     "a program that the caller lacks": ({"foreign": ("program nvcc",)}, ()),
     "--programs mine --on": ({"programs": MINE}, ("worker:on old9",)),
+    "--results": ({}, ()),
+    "..": ({"above": "../x"}, ()),
+    ".. and --results": ({"above": "../x"}, ()),
     "nested": ({"is_nested": True}, ()),
     "pool, on=": ({"is_pool": True}, ("worker:on old9",)),
     "pool, python=": ({"is_pool": True, "programs": NODE}, ()),
@@ -51,12 +59,11 @@ STANDINGS = {
     "no view works": Restrictions(frozenset([ANY_VIEW])),
     "its processor is old": Restrictions(frozenset([full_view_on(B)])),
     "another processor is old": Restrictions(frozenset([full_view_on(C)])),
-    "it lacks a program": Restrictions(frozenset([B])),
+    "it lacks a path": Restrictions(frozenset([B])),
     "a file was missed": Restrictions(has_missed=True),
-    "a view is checked": Restrictions(
-        doubted=frozenset([ELSEWHERE]), check=Checking.DUE
-    ),
-    "a system is checked": Restrictions(check=Checking.DUE),
+    "a failure is checked": Restrictions(is_checked=True),
+    "a copy shows its path": Restrictions(frozenset([COPY_AT_HOME])),
+    "only a direct run works": Restrictions(frozenset([INDIRECT])),
 }
 
 FULL, LOCAL = (Way.FULL, ""), (Way.LOCAL, "")
@@ -75,6 +82,7 @@ def choice(worker, task="usual", restrictions="nothing", is_served=True):
     wishes, conditions = TASKS[task]
     submitter = CALLER._replace(**wishes)
     needs = Needs(conditions=tuple(map(Condition, conditions)), submitter=submitter)
+    needs = needs._replace(results="*.png" if "--results" in task else "*")
     return choose_way(worker_of(worker), needs, STANDINGS[restrictions], is_served)
 
 
@@ -131,14 +139,34 @@ def test_the_way_follows_from_the_worker_and_the_task(worker, task, expected):
         ("home", "no view works", UNFIT_FOR_VIEWS),
         ("other", "its processor is old", PROCESSOR),
         ("other", "another processor is old", FULL),
-        ("other", "it lacks a program", FULL),
+        ("other", "it lacks a path", FULL),
         ("other", "a file was missed", FULL),
-        ("home", "a view is checked", UNFIT_FOR_VIEWS),
-        ("home", "a system is checked", LOCAL),
+        ("home", "a failure is checked", LOCAL),
+        ("home", "a copy shows its path", LOCAL),
     ],
 )
 def test_a_job_avoids_only_the_ways_that_its_runs_blame(worker, restrictions, expected):
     assert choice(worker, restrictions=restrictions) == expected
+
+
+@pytest.mark.parametrize(
+    "worker, task, restrictions, way",
+    [
+        ("home", "usual", "only a direct run works", Way.DIRECT),
+        ("viewless home", "usual", "a copy shows its path", Way.DIRECT),
+        ("viewless home", "..", "nothing", Way.DIRECT),
+        ("home", "..", "nothing", Way.LOCAL),
+        ("viewless home", ".. and --results", "nothing", Way.PLAIN),
+        ("home", "--results", "only a direct run works", Way.LOCAL),
+        ("home", "nested", "only a direct run works", Way.PLAIN),
+        ("home", "pool, on=", "only a direct run works", Way.LOCAL),
+        ("temporary", "usual", "only a direct run works", Way.LOCAL),
+    ],
+)
+def test_only_home_runs_a_task_directly_and_only_as_a_last_resort(
+    worker, task, restrictions, way
+):
+    assert choice(worker, task, restrictions).way is way
 
 
 @pytest.mark.parametrize("worker", ["other", "arm", "temporary"])
@@ -154,15 +182,18 @@ def test_a_task_that_is_served_no_view_gets_none_and_no_reason(worker):
 
 
 def test_a_borrowed_or_viewless_node_never_gets_a_view():
-    cases = product(["borrowed", "viewless", "viewless home"], TASKS, STANDINGS)
-    assert {choice(*case).way for case in cases} == {Way.PLAIN}
+    def ways(*workers):
+        return {choice(*case).way for case in product(workers, TASKS, STANDINGS)}
+
+    assert ways("borrowed", "viewless") == {Way.PLAIN}
+    assert ways("viewless home") == {Way.PLAIN, Way.DIRECT}
 
 
 def test_every_way_with_the_programs_of_the_node_comes_with_a_reason():
     served = sorted(TASKS.keys() - {"unserved"})
     for case in product(WORKERS, served, STANDINGS, [True, False]):
         way, why = choice(*case)
-        assert bool(why) != way.has_callers_programs, case
+        assert way is Way.DIRECT or bool(why) != way.has_callers_programs, case
 
 
 @pytest.mark.parametrize("callers, workers", [("ppc64le", "ppc64"), ("x86_64", "64")])
