@@ -52,7 +52,9 @@ class Node:
         self.disk = Persistence(self.queue, self)
         files = self.local_contents.files
         self.replicas = Replication(self.queue, self.disk, files, self)
-        self.executor = RunKeeper(self.queue, me, files, self.replicas.is_shared, self)
+        self.executor = RunKeeper(
+            self.queue, me, files, self.replicas.is_shared, self.disk.save, self
+        )
         self.lookups = Lookups(self.executor.offer, self)
         self.reports = HoldingReports(me.writer, self.inventory, self.replicas, self)
         self.pausing = Pausing(self.executor, self)

@@ -136,13 +136,16 @@ class GhostCore(Node):
         """Return a task's runs that ended on this ghost, or that a stop handed back.
 
         Its clairvoyant may have stopped first, and would take the latter for lost.
+        A direct run counts from its grant on, since no crash may make it start again.
         """
         ours = (self.me.writer, *self.former)
         return [
             run
             for run in record.runs.values()
             if run.worker in ours
-            and (run.phase is Phase.ENDED or was_returned(run, CauseKind.HANDED_BACK))
+            if run.phase is Phase.ENDED
+            or run.is_direct
+            or was_returned(run, CauseKind.HANDED_BACK)
         ]
 
     def send(self, peer: str, kind: str, fields: Mapping[str, object]) -> None:

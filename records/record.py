@@ -503,7 +503,8 @@ class Record:
         smallest live run, and otherwise the latest one that counts as an attempt.
 
         Both runs of a race count only if the original was lost and has come back. Then
-        the one that the task's home has taken stays, and otherwise the copy.
+        the one that the task's home has taken stays, and otherwise the copy. A direct
+        run comes before its duplicates, since its results are in place.
         """
         if len(self.runs) == 1 and self.state in _TOLD_BY_A_RUN:
             (only,) = self.runs
@@ -514,7 +515,8 @@ class Record:
         if self.state is State.DONE:
             good = [key for key, run in runs if self.counts(run)]
             copies = [key for key in good if self.runs[key].original]
-            return min(copies or good, key=run_order)
+            direct = [key for key in good if self.runs[key].is_direct]
+            return min(direct or copies or good, key=run_order)
         if self.state is State.RUNNING:
             return next(key for key in self.living() if not self.runs[key].is_queued)
         kept = (

@@ -291,7 +291,10 @@ class DueResults:
 
     def _may_still_write(self, record: Record, node: str) -> bool:
         """Return whether a duplicate run at home could overwrite a task's results."""
-        runs = runs_writing_outside(record) if len(record.runs) > 1 else []
+        if len(record.runs) == 1:
+            return False
+        direct = [run for run in record.runs.values() if run.is_direct]
+        runs = runs_writing_outside(record) + direct
         is_on_ghost = any(run.phase in LIVING and run.worker == node for run in runs)
         return is_on_ghost or bool(runs and record.key in self._running.values())
 

@@ -6,13 +6,15 @@ when the copy has succeeded, and the copy when the original has ended.
 With --race, a run that fails while its rival may still succeed is handed back, so only
 the last one fails. Beside a sealed copy, the original's end always counts. Such a copy
 is dropped if it fails, and when output of the original has gone to a pipe or a file.
+
+A direct run cannot be undone, so of two duplicates it is the one that continues.
 """
 
 from __future__ import annotations
 
 from records.ended import DELETED, OUTRUN, Ended
 from records.keys import run_order
-from records.record import LIVING, Phase, Record, State
+from records.record import LIVING, Phase, Record, Run, State
 
 SUPERFLUOUS = "the task has already finished"
 PRINTED = "output of the first run has gone to a pipe or a file"
@@ -79,6 +81,20 @@ def duplicates(record: Record, run_key: str) -> list[str]:
     runs = record.runs
     others = (key for key in record.living() if key not in own)
     return [k for k in others if runs[k].original != run_key and not runs[k].is_sealed]
+
+
+def is_duplicate(record: Record, run_key: str) -> bool:
+    """Return whether another run has started that takes precedence (D3)."""
+    return any(
+        record.runs[key].is_direct or run_order(key) < run_order(run_key)
+        for key in duplicates(record, run_key)
+        if record.runs[key].phase is Phase.STARTED
+    )
+
+
+def must_finish(run: Run, why: str) -> bool:
+    """Return whether a run that has begun continues, although it is unwanted."""
+    return run.is_direct and why != DELETED
 
 
 def runs_elsewhere(record: Record, run_key: str) -> bool:

@@ -12,7 +12,8 @@ next phase.
 D2   A run starts once, from GRANTED, on the worker that it was granted to. If this
      process granted it, it starts when another comrade knows of it; a routine one,
      when it has been sent there.
-D3   A worker that sees a smaller run of its task STARTED stops its own.
+     A direct run starts only once this node's disk has it, and is stopped for no other.
+D3   A worker that sees a smaller or a direct run of its task STARTED stops its own.
 D4   A grant is handed back if its term is old, if the task runs elsewhere, or if no
      core is free: its leader did not know what this node knows.
 D13  RETURNED and ENDED are written when the run is gone, not when it is told to stop.
@@ -34,6 +35,7 @@ from typing import Callable, Iterable, Mapping, Sequence
 from cluster.effects import Check, Kill, Start, Want
 from cluster.frames import Offer, Processor, clipped
 from cluster.owner import Owner
+from cluster.replication.persistence import OnWritten
 from cluster.scheduling.jobs.verdicts import RunDecision, verdict_on
 from cluster.working import rival_runs
 from cluster.working.rival_runs import SUPERFLUOUS, unwanted
@@ -75,6 +77,7 @@ ELSEWHERE = "granted by a leader that did not know of another run"
 NO_ROOM = "granted by a leader that did not know what runs there"
 RANGE_LOST = "its range was taken for lost"
 NO_FILE = "an input file has not arrived yet"
+UNSAVED = "a direct run must be on the node's disk first: "
 
 # The fields of Ended that Detail omits.
 UNRECORDED = ("run", "void")
@@ -110,7 +113,7 @@ class RunKeeper:
 
     `files` holds the digests in this node's store. `is_shared(key, is_routine)` returns
     whether another comrade knows of a task's newest grant. For a routine run it is
-    enough that the grant has been sent.
+    enough that the grant has been sent. `save(keys, then)` writes tasks to the disk.
     """
 
     def __init__(
@@ -119,9 +122,11 @@ class RunKeeper:
         me: Identity,
         files: set[str],
         is_shared: Callable[[str, bool], bool],
+        save: Callable[[Iterable[str], OnWritten], None],
         owner: Owner,
     ) -> None:
         self._queue = queue
+        self._save = save
         self._is_shared = is_shared
         self._owner = owner
         self.writer = me.writer
@@ -146,6 +151,8 @@ class RunKeeper:
         self._proven_jobs: deque[str] = deque(maxlen=PROVEN_MAX)
         self._troubles: dict[str, str] = {}  # a disk -> how it fails, or ''
         self._lacked: dict[str, float] = {}  # digest -> when a grant first needed it
+        # A direct grant -> the error of its write, or ''; None until that is answered.
+        self._saved: dict[str, str | None] = {}
         self._asked: frozenset[str] | None = None  # the conditions of a pending Check
         self._checked: frozenset[str] = frozenset()  # the conditions of the last Check
 
@@ -242,10 +249,10 @@ class RunKeeper:
         if run.phase is Phase.LOST and not is_given_up:
             self._advance(record.key, run_key, Phase.STARTED)
         why = unwanted(record, run_key) or (RANGE_LOST if is_given_up else "")
-        others = rival_runs.duplicates(record, run_key)
-        started = (key for key in others if record.runs[key].phase is Phase.STARTED)
-        if any(run_order(key) < run_order(run_key) for key in started):
+        if rival_runs.is_duplicate(record, run_key):
             why = why or DUPLICATE
+        if rival_runs.must_finish(run, why):
+            return
         if why and not (why == OUTRUN and run_key in self.failed):
             is_abrupt = rival_runs.ends_unnoticed(record, run_key, why)
             self.kill(run_key, why, 0.0 if is_abrupt else KILL_GRACE_S)
@@ -255,18 +262,14 @@ class RunKeeper:
 
     def _look_at_grant(self, record: Record, run_key: str) -> None:
         """Start a run, hand its grant back, or leave it for the next turn."""
-        attempt, term, leader, _ = run_order(run_key)
+        attempt, _, leader, _ = run_order(run_key)
         is_follower = record.range_of(run_key) in self.ranges
         copies = [] if record.runs[run_key].is_sealed else self._giving_way()
-        if term < self.term:
-            why = STALE
-        elif rival_runs.runs_elsewhere(record, run_key):
-            why = ELSEWHERE
-        elif not (is_follower or self._has_room(record, without=copies)):
+        why = self._why_outdated(record, run_key)
+        if not (why or is_follower or self._has_room(record, without=copies)):
             why = NO_ROOM
-        else:
-            why = self.hindrance or self.offer["stuck"] or self.offer["paused"]
-            why = why or unwanted(record, run_key)
+        why = why or self.hindrance or self.offer["stuck"] or self.offer["paused"]
+        why = why or unwanted(record, run_key) or self._saved.get(run_key) or ""
         lacked = [file for file in record.needs.files if file.digest not in self.files]
         if lacked and way_of(record.runs[run_key].detail) is not Way.PLAIN:
             lacked = [f for f in lacked if f.digest not in record.needs.data.divisible]
@@ -275,13 +278,58 @@ class RunKeeper:
         if lacked and not why and self._await_files(lacked):
             why = NO_FILE
         if why:
+            self._saved.pop(run_key, None)
             self._advance(record.key, run_key, Phase.RETURNED, why=why)
+        elif self._awaits_disk(record, run_key):
+            self.changed.add(record.key)
         elif lacked or (leader == self.writer and self._awaits_peer(record)):
             self.changed.add(record.key)
         elif not is_follower and self._displaces(record, copies):
             self.changed.add(record.key)
         else:
             self._start(record, run_key, attempt)
+
+    def _why_outdated(self, record: Record, run_key: str) -> str:
+        """Say what the leader of a grant did not know, or return ''."""
+        if run_order(run_key)[1] < self.term:
+            return STALE
+        is_second = rival_runs.runs_elsewhere(record, run_key)
+        is_second = is_second or self._would_repeat_direct(record, run_key)
+        return ELSEWHERE if is_second else ""
+
+    def _would_repeat_direct(self, record: Record, run_key: str) -> bool:
+        """Return whether a direct run may have used up the attempt of a grant.
+
+        A run of this process that is neither here nor over has never started.
+        """
+        attempt = run_order(run_key)[0]
+        for key, run in record.runs.items():
+            if not run.is_direct or run.phase is Phase.RETURNED or key == run_key:
+                continue
+            if run.phase is Phase.ENDED:
+                if run_order(key)[0] >= attempt:
+                    return True
+            elif key in self.mine or run.worker != self.writer:
+                return True
+        return False
+
+    def _awaits_disk(self, record: Record, run_key: str) -> bool:
+        """Have a direct grant written; return whether that is still under way.
+
+        After a crash, only this disk is sure to know that the run may have begun.
+        """
+
+        def on_written(error: str) -> None:
+            if run_key in self._saved:
+                self._saved[run_key] = error and UNSAVED + error
+                self._owner.turn_by(self._owner.now)
+
+        if not record.runs[run_key].is_direct:
+            return False
+        if run_key not in self._saved:
+            self._saved[run_key] = None
+            self._save([record.key], on_written)
+        return self._saved[run_key] is None
 
     def direct_tasks(self) -> list[Record]:
         """Return the tasks that run directly here."""
@@ -302,6 +350,7 @@ class RunKeeper:
     def _start(self, record: Record, run_key: str, attempt: int) -> None:
         if record.runs[run_key].is_sealed:
             self._sealed[run_key] = None
+        self._saved.pop(run_key, None)
         self.mine[run_key] = record.key
         first = self._range_of[run_key] = record.range_of(run_key)
         self.ranges.setdefault(first, set()).add(run_key)

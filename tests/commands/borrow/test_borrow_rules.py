@@ -161,7 +161,7 @@ def test_differences_refer_only_to_a_base_that_the_pilot_may_read(guard):
 
 def test_a_pilot_cannot_claim_the_tags_of_other_nodes(guard):
     me = Identity(PILOT, PILOT, "n1-7", "10.0.0.1", tags=["home", "slurm-7"])
-    offer = RunKeeper(granted(), me, set(), bool, None).offer
+    offer = RunKeeper(granted(), me, set(), bool, None, None).offer
     offer["holds"] = ["worker:on borrowed", "worker:on home", "worker:tag home"]
     frame = {"offer": offer, "session": 1, "term": 0, "former": [COMRADE]}
     passed = guard.from_pilot("OFFER", frame).forward
@@ -175,7 +175,7 @@ def test_a_pilot_cannot_pass_for_the_submitter_or_turn_a_tag_into_its_architectu
     me = Identity(
         PILOT, PILOT, "n1-7", "10.0.0.1", lasting_id=COMRADE, architecture="gpu"
     )
-    offer = RunKeeper(granted(), me, set(), bool, None).offer
+    offer = RunKeeper(granted(), me, set(), bool, None, None).offer
     frame = {"offer": offer, "session": 1, "term": 0, "former": []}
     passed = guard.from_pilot("OFFER", frame).forward["offer"]
     assert (passed["lasting_id"], passed["tags"]) == (PILOT[8:], ["borrowed"])
@@ -203,7 +203,7 @@ def test_a_pilot_does_not_learn_the_digest_of_the_variables(guard):
 @pytest.mark.parametrize("name", ["laptop", "gpu", "PI-7", "laptop n1-7", "n1-7"])
 def test_a_pilot_cannot_take_the_name_or_a_tag_of_a_node_at_home(guard, name):
     me = Identity(PILOT, PILOT, name, "10.0.0.1", tags=["slurm-7"])
-    offer = RunKeeper(granted(), me, set(), bool, None).offer
+    offer = RunKeeper(granted(), me, set(), bool, None, None).offer
     offer["holds"] = ["worker:on " + name, "worker:is " + name]
     frame = {"offer": offer, "session": 1, "term": 0, "former": []}
     passed = guard.from_pilot("OFFER", frame).forward["offer"]
