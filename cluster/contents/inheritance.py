@@ -11,6 +11,7 @@ of a chain continues from what was computed for the step before.
 
 from __future__ import annotations
 
+import math
 import re
 from bisect import bisect_left
 from collections import Counter
@@ -20,7 +21,7 @@ from typing import Iterable, Iterator, Sequence, Tuple
 
 from records.compat import NamedTuple
 from records.needs import File
-from records.record import SMALL_BYTES, UNFINISHED, Content, Home, Record, State
+from records.record import SMALL_BYTES, UNFINISHED, Content, Home, Phase, Record, State
 from records.ways import may_write_outside
 from taskqueue import Queue
 
@@ -80,7 +81,7 @@ class Inheritance:
         self.results = results = list(filter(None, ancestry.tasks.values()))
         self.keys = {result.key for result in results}
         self.roots = [result.root for result in results]
-        self.maybe_away = [result.key for result in results]  # see `awaits_delivery`
+        self.maybe_away = [result.key for result in results]  # see `undelivered_before`
         self._manifests = [
             File("results of " + result.key, result.left.digest, result.left.size, 0)
             for result in results
@@ -179,17 +180,19 @@ class Chains:
 
         No result describes those changes, so only the real directory has them.
         """
-        return self.inheritance(parents_of(record)).ancestry.direct_until > record.added
+        submitter = record.needs.submitter
+        listed_at = (submitter and submitter.listed_us / 1e6) or record.added
+        return self.inheritance(parents_of(record)).ancestry.direct_until > listed_at
 
-    def awaits_delivery(self, record: Record) -> bool:
-        """Return whether a result that a task is to see has not reached its home."""
+    def undelivered_before(self, record: Record) -> Record | None:
+        """Return a task whose result this one is to see, and which is not home yet."""
         keys = self.inheritance(parents_of(record)).maybe_away
         while keys:
             earlier = self._queue.records.get(keys[-1])
             if earlier is not None and earlier.is_away:
-                return True
+                return earlier
             keys.pop()
-        return False
+        return None
 
     def is_behind(self, record: Record, run_key: str) -> bool:
         """Return whether a run's leader knew of results that this comrade does not.
@@ -223,8 +226,7 @@ class Chains:
                 if heir is not None:
                     watched[heir.root] = _successful_run(heir)
                     ancestry.tasks[heir.root] = _result_of(heir)
-                    runs = (run.detail for run in heir.runs.values() if run.is_direct)
-                    ends = (detail.get("end", 0.0) for detail in runs)
+                    ends = _ends_of_direct_runs(heir)
                     ancestry.direct_until = max([ancestry.direct_until, *ends])
             elif task.root not in entered and task.root not in ancestry.tasks:
                 entered.add(task.root)
@@ -252,6 +254,12 @@ class Chains:
 
     def _first_try(self, task: Record) -> Record:
         return self._queue.records.get(task.origin, task) if task.origin else task
+
+
+def _ends_of_direct_runs(task: Record) -> list[float]:
+    """Return when each has ended. One may outlast the success of a duplicate."""
+    runs = (run for run in task.runs.values() if run.phase is not Phase.RETURNED)
+    return [run.detail.get("end", math.inf) for run in runs if run.is_direct]
 
 
 def _successful_run(record: Record) -> str:

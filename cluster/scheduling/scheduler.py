@@ -20,12 +20,13 @@ The policy:
    direct run waits for its worker, and fails if that comes back as another process.
 9. Short tasks are granted in ranges (ranges.py).
 
-Void runs and suspect failures (verdicts.py) count for neither 6 nor 7.
+Void runs (verdicts.py) count for neither 6 nor 7. A suspect failure counts for 7, since
+its home may be unable to check it, and for 6 once it is upheld.
 """
 
 from __future__ import annotations
 
-from itertools import chain, islice, takewhile
+from itertools import islice, takewhile
 from typing import Callable, Iterable, Iterator, Mapping, Sequence
 
 from cluster.contents.inheritance import parents_of
@@ -49,6 +50,7 @@ from cluster.scheduling.rules.eligibility import (
     asks_of,
 )
 from cluster.scheduling.rules.pairing import Pairing
+from cluster.scheduling.rules.way_rules import lacks_earlier_result
 from cluster.scheduling.timing import ranges
 from cluster.scheduling.timing.end_times import EndTimes, is_open_ended
 from cluster.scheduling.timing.precautions import Precautions
@@ -146,7 +148,8 @@ class Scheduler(Backlog):
     def _note_outcome(
         self, worker: Worker, record: Record, run: Run, now: float
     ) -> None:
-        is_excused = run.evidence.blame or run.evidence.missed or record.deleted
+        is_void = (run.evidence.blame and not run.is_suspect) or run.evidence.missed
+        is_excused = is_void or record.deleted
         if run.phase is Phase.ENDED and not is_excused:
             is_own_failure = run.detail.get("exit") == record.needs.own_failure
             streaks.note_outcome(worker, record, run.is_good or is_own_failure, now)
@@ -403,9 +406,8 @@ class Scheduler(Backlog):
         if record.origin:
             keys = self.tries_of([record.origin])
             tries = list(filter(None, map(self.queue.records.get, keys)))
-        runs = chain.from_iterable(one.runs.values() for one in tries)
-        ended = (run for run in runs if run.phase is Phase.ENDED)
-        failed = {run.worker for run in ended if not (run.is_good or run.is_suspect)}
+        runs = (r for one in tries for r in one.runs.values() if not one.is_excused(r))
+        failed = {r.worker for r in runs if r.phase is Phase.ENDED and not r.is_good}
         return failed.union(
             worker.writer
             for shortage in record.shortages()
@@ -513,17 +515,24 @@ class Scheduler(Backlog):
         record = self.pick(worker, now)
         if record is None:
             return False
-        if len(record.runs) >= RUNS_MOST:
-            self.queue.change(record.key, "given_up", "handed back too often")
-        elif any(run.worker != worker.writer for run in record.lost_direct_runs()):
-            self.queue.change(record.key, "given_up", "its node stopped" + HALF_WRITTEN)
-        elif len(record.attempts(Phase.LOST)) >= LOSSES_MAX:
-            cause = f"lost its node {LOSSES_MAX} times"
+        head = Pairing(self, worker, record, now)
+        cause = self._why_hopeless(head)
+        if cause:
             self.queue.change(record.key, "given_up", cause)
         else:
-            followers = self._followers(Pairing(self, worker, record, now))
-            self.grant([record, *followers], worker, now, ballot)
+            self.grant([record, *self._followers(head)], worker, now, ballot)
         return True
+
+    def _why_hopeless(self, pairing: Pairing) -> str:
+        """Return why a task fails now that its turn has come, or ''."""
+        record = pairing.record
+        if len(record.runs) >= RUNS_MOST:
+            return "handed back too often"
+        if any(r.worker != pairing.worker.writer for r in record.lost_direct_runs()):
+            return "its node stopped" + HALF_WRITTEN
+        if len(record.attempts(Phase.LOST)) >= LOSSES_MAX:
+            return f"lost its node {LOSSES_MAX} times"
+        return lacks_earlier_result(pairing)
 
     def _followers(self, head: Pairing) -> list[Record]:
         """Return the tasks that a worker should get in one range with a task."""

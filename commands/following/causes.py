@@ -156,7 +156,7 @@ def _unchecked(core: Core, record: Record) -> str:
         record.needs, submitter, "connected" in detail, "wrote" in detail
     )
     findings = core.scheduler.verdicts.findings(record)
-    if "sign" in detail and not (findings and findings.confirmed):
+    if "sign" in detail and (findings is None or findings.is_to_check(record)):
         why = "that could not take it"
     return why and f"It was not checked on {record.adder}, since {why}"
 
@@ -265,7 +265,8 @@ class Avoidances:
     def note(self, record: Record) -> None:
         """Take in a finished task."""
         findings = self._call.core.scheduler.verdicts.findings(record)
-        if findings is not None:
+        # A task that has failed as void has not moved, and its failure gives the cause.
+        if findings is not None and "void" not in reasons.detail(record):
             self._jobs[findings] = record
             if _has_no_machine(record):
                 self._stranded.add(findings)

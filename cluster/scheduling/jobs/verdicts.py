@@ -93,7 +93,11 @@ def verdict_on(end: Ended, needs: Needs, offer: Offer, grant: Detail) -> RunDeci
         if not cause:
             return RunDecision(evidence, is_repeated=True)
         code = ILLEGAL_INSTRUCTION if void.kind is Lack.PROCESSOR else 0
-        return RunDecision(Evidence(void=evidence.reason), cause=cause, exit=code)
+        # The job's other tasks need not fail alike, unless they can have no better way.
+        is_spared = not (evidence.blame == INDIRECT and obstacle_to_direct(needs))
+        blame = evidence.blame if is_spared and way is not Way.DIRECT else ""
+        evidence = Evidence(void=evidence.reason, blame=blame)
+        return RunDecision(evidence, cause=cause, exit=code)
     if submitter.is_pool:  # It is not run again as a check.
         is_too_old = is_older(offer["processor"].features, submitter.features)
         if end.exit != ILLEGAL_INSTRUCTION or not (way is Way.FULL or is_too_old):

@@ -8,7 +8,7 @@ from __future__ import annotations
 from cluster.scheduling.jobs.verdicts import ELSEWHERE, INDIRECT
 from cluster.scheduling.rules.pairing import Pairing
 from cluster.scheduling.rules.way_choice import CALLER_IS_AWAY, UNLISTED, lacked_by_copy
-from records.record import FILES
+from records.record import FILES, Record
 from records.submitter import SIDE_BY_SIDE, Submitter
 from records.ways import (
     Way,
@@ -45,12 +45,30 @@ def awaits_direct_turn(pairing: Pairing) -> str:
     submitter = pairing.needs.submitter
     if submitter is None or pairing.choice.way is not Way.DIRECT:
         return ""
-    if pairing.context.chains.awaits_delivery(record):
+    earlier = pairing.context.chains.undelivered_before(record)
+    if earlier is not None and _may_arrive(earlier):
         return "it runs directly, and the results of earlier tasks have not arrived"
     if submitter.direct == SIDE_BY_SIDE or not record.label:
         return ""
     is_busy = any(task.label == record.label for task in pairing.worker.runs.values())
     return "its job runs directly, one task at a time" if is_busy else ""
+
+
+def lacks_earlier_result(pairing: Pairing) -> str:
+    """Say why a direct run would never find the result of an earlier task."""
+    if pairing.choice.way is not Way.DIRECT:
+        return ""
+    earlier = pairing.context.chains.undelivered_before(pairing.record)
+    if earlier is None or _may_arrive(earlier):
+        return ""
+    return (
+        f"it has to run directly, but the results of {earlier.shown} have not arrived"
+    )
+
+
+def _may_arrive(task: Record) -> bool:
+    """Return whether a task's results are delivered without the user's help."""
+    return bool(task.home) and (task.awaits_disk or not task.delivery_error)
 
 
 def other_programs(pairing: Pairing) -> str:

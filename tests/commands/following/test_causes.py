@@ -4,28 +4,31 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.scheduling.jobs.verdicts import ELSEWHERE, Verdicts
+from cluster.scheduling.jobs.verdicts import ELSEWHERE, INDIRECT, SUSPECT, runs_on
 from commands.following import causes
 from commands.pool.pool_terms import POOL_TERMS
 from commands.port.terms import SHELL_TERMS
 from node.contents.delivery_notes import LEFT_RUNNING, make_report
-from records.ended import NO_MACHINE
+from records.ended import NO_MACHINE, TIMED_OUT
 from records.needs import Needs
 from records.record import Phase, Record, Run, State
 from records.submitter import Submitter
+from tests.support.fakes.scheduler_bench import Bench
 
 RUN = "1.1.%s.1" % ("b" * 16)
 
 
-def ending(state, phase, given_up="", terms=SHELL_TERMS, **detail):
+def ending(state, phase, given_up="", terms=SHELL_TERMS, cores=1, **detail):
     """Return the advice and the messages for a task that had one run on old1."""
     record = Record("1-" + "a" * 16)
-    record.adder, record.needs = "laptop", Needs(submitter=Submitter(node="home"))
+    needs = Needs(cores=cores, results="*", submitter=Submitter(node="home"))
+    record.adder, record.needs, record.value = "laptop", needs, "a value"
     record.runs = {RUN: Run("b", 0, phase, {"node": "old1", **detail})}
     record.state, record.given_up, record.upheld = state, given_up, "sign" in detail
-    verdicts, said = Verdicts(lambda record, keys: None), []
-    verdicts.on_change(record, is_gone=False)
-    core = SimpleNamespace(scheduler=SimpleNamespace(verdicts=verdicts, workers={}))
+    bench, said = Bench(), []
+    bench.worker(lasting_id="home")
+    bench.scheduler.verdicts.on_change(record, None, state)
+    core = SimpleNamespace(scheduler=bench.scheduler, now=0.0)
     avoidances = causes.Avoidances(
         SimpleNamespace(core=core, err=said.append, terms=terms)
     )
@@ -60,27 +63,48 @@ def test_a_job_that_was_moved_home_is_offered_only_what_would_help(void, remedy)
             "To let other machines read it, add: --send ~/diary",
         ),
         (
-            {"lack": "convert", "blame": "old1's id"},
+            {"lack": "/data/a", "blame": "old1's id"},
             "Install what is missing, or allow more machines",
         ),
     ],
 )
 def test_a_job_that_no_machine_may_run_is_not_said_to_have_moved(evidence, advice):
-    assert ending(State.FAILED, Phase.RETURNED, NO_MACHINE, **evidence) == (advice, [])
+    assert ending(State.FAILED, Phase.RETURNED, NO_MACHINE, cores=9, **evidence) == (
+        advice,
+        [],
+    )
+
+
+def test_a_job_that_was_made_direct_is_told_how_to_run_side_by_side():
+    evidence = {"void": "it makes a hard link", "blame": INDIRECT}
+    _, (message,) = ending(State.WAITING, Phase.RETURNED, **evidence)
+    assert message.startswith("the job ran directly on laptop: it makes a hard link")
+    assert message.endswith("add: --direct")
+
+
+UNCHECKED = "It was not checked on laptop, since "
 
 
 @pytest.mark.parametrize(
-    "way, option",
+    "detail, advice",
     [
-        ("full", "--on laptop"),
-        ("directory", "--programs mine"),
-        ("plain", "--programs mine"),
+        (
+            {"sign": SUSPECT, "blame": runs_on("b")},
+            UNCHECKED + "that could not take it",
+        ),
+        ({"connected": True}, UNCHECKED + "it had connected to another machine"),
+        ({"cause": TIMED_OUT, "node": "laptop"}, "Allow more with --timeout"),
+        ({"node": "laptop"}, ""),
     ],
 )
-def test_a_task_that_had_the_callers_programs_is_not_told_to_use_them(way, option):
-    evidence = {"exit": 132, "sign": "an older processor", "blame": "old1's id"}
-    advice, _ = ending(State.FAILED, Phase.ENDED, way=way, **evidence)
-    assert advice.endswith(": " + option)
+def test_a_failure_that_was_not_checked_at_home_says_why(detail, advice):
+    assert ending(State.FAILED, Phase.ENDED, exit=1, **detail) == (advice, [])
+
+
+def test_a_void_run_that_has_connected_says_what_to_type_and_not_that_it_has_moved():
+    void = {"void": "it reads diary, which is private", "blame": ELSEWHERE}
+    advice, said = ending(State.FAILED, Phase.ENDED, exit=1, connected=True, **void)
+    assert "add: --direct" in advice and advice.endswith("--send diary") and not said
 
 
 @pytest.mark.parametrize(
