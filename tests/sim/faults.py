@@ -11,7 +11,8 @@ Most seeds have no ghosts. A seed is one of three kinds:
 In all three, owners may *claim* their machines, by leoronic_pause or by using the
 processor. In some seeds the machines are *unalike*: old ones lack a program and fail
 some jobs. In others a caller serves *views*, and runs are void in every way that
-views.py describes. In some, one machine is slow and all tasks have --race.
+views.py describes; in half of these, jobs also run directly, and in steps. In some,
+ one machine is slow and all tasks have --race.
 
 Then a random set of machines, the survivors, is healed permanently. The others are
 either healed too, or each stays broken in its own way. A machine with only a bad disk
@@ -32,9 +33,9 @@ from cluster.working.pausing import SensorReading
 from commands.following.reasons import reason
 from records.needs import File
 from records.record import LIVING, UNFINISHED, Phase, State
-from records.submitter import Submitter
+from records.submitter import ANY, IN_TURN, SIDE_BY_SIDE, USUAL, Submitter
 from tests.sim.judge import FINISHED, Broken
-from tests.sim.views import NEW, OLD, equip, served_by
+from tests.sim.views import NEW, NO_VIEWS, OLD, equip, served_by
 from tests.sim.world import World
 
 FAULTS_S = 12.0  # faults happen for this long
@@ -171,11 +172,11 @@ PICKY = [
     ("0 +convert", {"may_repeat": False}),
     ("0 new", {}),
     ("0 new +convert", {}),
-    ("0", {"programs": "mine"}),
+    ("0 +convert", {"programs": USUAL}),
     ("1", {}),
 ]
 RACE_SEEDS = (6, 8, 10)  # modulo 11
-SLOW_PACES = [1.0, 4.0, 5.0]  # A picky task must still fail within verdicts.QUICK_S.
+SLOW_PACES = [1.0, 4.0, 5.0]
 VIEW_SEEDS = (2, 5)  # modulo 7
 OTHER_MACHINES = ["old", "old", "foreign", "viewless"]  # see views.equip
 VIEWING = [  # as PICKY
@@ -188,18 +189,34 @@ VIEWING = [  # as PICKY
     ("0 unsent set-id", {}),
     ("0 changed", {}),
     ("0 unsent private", {"may_repeat": False}),
-    ("0 +convert", {"required": ("program convert",)}),
+    ("0 +convert", {"required": ("program convert",), "programs": ANY}),
     ("0 new +convert", {"programs": "node"}),
     ("0 rare", {"programs": "mine"}),
     ("1 unsent", {}),
+    ("0 new +convert", {}),
+    ("0 rare unsent +convert", {"programs": ANY}),
+    ("0 unsent set-id", {"programs": ANY, "results": ""}),
+    ("0 private connects", {}),
+    ("0 b c hangs", {}),
 ]
-# Only the caller's machine is sure to be able to run a task with one of these words.
-NEEDING_CALLER = {"unsent", "private", "unlisted", "+convert"}
+DIRECT_SEEDS = 5  # modulo 7
+DIRECT = [  # as PICKY
+    ("0", {"direct": IN_TURN}),
+    ("0", {"direct": SIDE_BY_SIDE}),
+    ("1", {"direct": IN_TURN}),
+    ("0 links", {}),
+    ("0 links", {"programs": ANY}),
+    ("0 links", {"results": ""}),
+    ("0 set-id", {}),
+    ("0 pwd", {}),
+]
 # In a seed with views. K is a caller. The first two are no faults of the cluster.
 VIEW_FAULTS = [
     "crash_views N 0.5|1; 6 crash_views N 0",
     "crash_views K 1; 3 crash_views K 0",
     "kill K",
+    "kill K; 3 start K",
+    "stop K; 3 start K",
     "power_off K; 9 start K",
     "suspend K; 11 wake K",
     "partition K; 9 mend K",
@@ -225,6 +242,7 @@ class Faulty(World):
         self.owners_rng = random.Random(f"owners {seed}")
         self.software_rng = random.Random(f"software {seed}")
         self.has_views = seed % 7 in VIEW_SEEDS
+        self.has_direct_runs = seed % 7 == DIRECT_SEEDS
         self.claimed = set()
         self.has_races = seed % 11 in RACE_SEEDS
         self.races_rng = random.Random(f"races {seed}")
@@ -363,11 +381,16 @@ class Faulty(World):
             kinds = OTHER_MACHINES + ["borrowed"] * 3 * (name in self.ghosts)
             equip(host, "new" if name == caller else rng.choice(kinds))
         for number in range(rng.randint(2, 4)):
-            ending, wishes = rng.choice(VIEWING)
+            is_direct = self.has_direct_runs and number % 2
+            ending, wishes = rng.choice(DIRECT if is_direct else VIEWING)
             job = rng.choice([1, 4, 7]), "%.1f %s" % (rng.uniform(0.1, 1), ending)
             more = wishes, {"label": f"view{number}", "retries": rng.choice([0, 0, 1])}
             at = rng.uniform(1, FAULTS_S - 3)
             self.after(at, self.add_served, caller, *job, *more)
+        if self.has_direct_runs:
+            if rng.random() < 0.3:
+                self.hosts[caller].viewless = NO_VIEWS
+            self.after(at, self.add_steps, caller, *rng.choice(DIRECT))
         faults = VIEW_FAULTS[:2] if self.judge.is_healthy else VIEW_FAULTS
         for fault in rng.sample(faults, 2):  # while the last job is under way
             self.after(at + rng.uniform(0, 3), self.inject, fault.replace("K", caller))
@@ -376,6 +399,26 @@ class Faulty(World):
         process = self.hosts[name].process
         if process is not None:
             self.add(name, count, command, **served_by(process, **wishes), **needs)
+
+    def add_steps(self, name, ending, wishes):
+        """Add a job with results, a job after it that is direct, and one after that."""
+        process = self.hosts[name].process
+        steps = [("0 =100000 out", {}), (ending, wishes), ("0", {})]
+
+        def add_next(number, conditions):
+            if self.hosts[name].process is process and process is not None:
+                ending, wishes = steps[number]
+                needs = dict(served_by(process, **wishes), conditions=conditions)
+                place = dict(label=f"step{number}", home=process.node_id + ":/")
+                self.add(name, 2, "0.3 " + ending, **place, **needs)
+                self.after(0.1, follow, number)
+
+        def follow(number):
+            label = process.node.queue.last_under(f"step{number}")
+            if label and number + 1 < len(steps):
+                add_next(number + 1, ("queue:after " + label,))
+
+        add_next(0, ())
 
     def add_tasks(self):
         """Schedule adds of all kinds of tasks, at random nodes and times."""
@@ -556,22 +599,24 @@ def may_finish(world):
         wanted = [text for text in record.needs.conditions if text[0] == "w"]
         wanted += [file.digest for file in record.needs.files]
         is_possible = any(record.needs.has_workspace or not h.lease for h in hosts)
-        return not (is_possible and there.issuperset(wanted) and has_software(record))
+        if not (is_possible and there.issuperset(wanted) and has_software(record)):
+            return True
+        return any(map(holds_up, earlier_steps(world, record)))
+
+    def holds_up(earlier):
+        if earlier.state in UNFINISHED:
+            return is_stuck(earlier)
+        return earlier.state is not State.DONE or not has_caller(earlier)
+
+    def has_caller(record):
+        node = record.needs.submitter.node
+        return any(getattr(h.process, "node_id", "") == node for h in hosts)
 
     def has_software(record):
         submitter = record.needs.submitter
-        if submitter is None or may_end_on_an_old_machine(world, record):
+        if submitter is None or may_end_without_caller(world, record):
             return True
-        words = record.command.split()
-        needs_caller = submitter.programs == "mine"
-        if submitter.serves_views:
-            needs_caller |= not NEEDING_CALLER.isdisjoint(words)
-        if needs_caller:
-            return any(
-                getattr(h.process, "node_id", "") == submitter.node for h in hosts
-            )
-        runs_anywhere = submitter.serves_views or words[1] == "1"
-        return runs_anywhere or any(host.system == NEW for host in hosts)
+        return has_caller(record)
 
     left = unfinished(world)
     stuck = [record for record in left if is_stuck(record)]
@@ -581,8 +626,13 @@ def may_finish(world):
     return [record for record in left if record not in stuck or is_running(record)]
 
 
-def may_end_on_an_old_machine(world, record):
-    """Return whether a task is yet to be tried there, or its failure to be upheld."""
+def earlier_steps(world, record):
+    queues = [process.node.queue for process in world.survivors()]
+    return [t for label in record.needs.after for q in queues for t in q.job_of(label)]
+
+
+def may_end_without_caller(world, record):
+    """Return whether a task fits some worker, or its failure is yet to be upheld."""
     for scheduler in (process.node.scheduler for process in world.survivors()):
         if any(record.key in job.unchecked for job in scheduler.verdicts.checking()):
             return True

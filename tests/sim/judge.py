@@ -9,7 +9,7 @@ Broken at once, with the name of the rule:
     S3, S4   a copy only grows (D7); a finished task changes state only on late news
     S6       a grant to the leader or its ghost starts only once it has a spare copy,
              unless it is routine
-    S7       the earliest of a task's duplicate runs is never stopped (D3)
+    S7       of a task's duplicates, the direct or else the earliest one goes on (D3)
     S8       a run's start and end come from its worker first, and never change
     S9       only finished tasks are purged, and a purged task never returns
     S10      no finished task starts
@@ -21,8 +21,11 @@ Broken at once, with the name of the rule:
     D12      a ghost's run is not declared lost early, and a ghost reattaches in time
     D13      no task outlives the stop of its node
     D18      a run starts with its files, and no node fetches a file that it has
-    D20      a run starts with its programs; a task that works where it was added fails
-             only if that could not be checked; no task is void twice on one machine
+    D20      a run starts with its programs, and by default with its caller's; a failure
+             elsewhere counts only if it could not be checked at home
+    DIRECT   a direct run is at home, and is never copied, requeued, repeated in the
+             same attempt, or stopped for another run; those of a job take turns
+    STEP     a task after a direct run is direct, and starts after earlier deliveries
     VOID     a void run is no attempt, and no grant repeats one in the way that failed
     VIEW     a view is granted only where it can work; a borrowed node gets no trace
     RACE     a copy joins one run on another machine; all nodes take the same outcome,
@@ -38,9 +41,10 @@ from cluster.replication.replication import WINDOW
 from cluster.working import pausing
 from cluster.working.worker import DUPLICATE
 from net import DEAD_S
-from records.ended import OUTRUN, Lack
+from records.ended import DELETED, HANDED_BACK, OUTRUN, Lack
 from records.keys import run_order, split_key
 from records.record import FINAL, LIVING, Phase, State
+from records.submitter import MINE, NODE, SIDE_BY_SIDE, USUAL
 from records.ways import Way, way_of
 
 FINISHED = (State.FAILED, State.DONE, State.DELETED)  # Late news may move a task on.
@@ -74,6 +78,7 @@ class Life:
         self.run, self.key, self.cores = run, record.key, record.needs.cores
         self.process, self.host, self.label = process, process.host, record.label
         self.original = record.runs[run].original
+        self.is_direct = record.runs[run].is_direct
         self.begun, self.ended = t, None  # None: it still runs
         self.fate = ""  # "0", "1", why it was killed, or "died"
 
@@ -99,6 +104,12 @@ def knows(process, what, key):
     if record is None:
         return covers(process, key)
     return what == "add" or record.deleted
+
+
+def wants_nodes_programs(needs):
+    submitter = needs.submitter
+    is_chosen = needs.worker_conditions or needs.resources or submitter.foreign
+    return submitter.programs == NODE or (is_chosen and submitter.programs != MINE)
 
 
 def rank(run):
@@ -227,18 +238,27 @@ class Judge:
         self.check(is_apart, "RACE", "%s is beside its original", run)
         submitter = record.needs.submitter
         self.check(not submitter or submitter.may_repeat, "RACE", "%s repeats", run)
+        is_direct = record.runs[original].is_direct or record.runs[run].is_direct
+        self.check(not is_direct, "DIRECT", "%s is a copy of %s", run, original)
 
     def are_rivals(self, one, other):
         """Return whether one of two runs is a second copy of the other."""
         return self.originals.get(one) == other or self.originals.get(other) == one
 
     def _on_failed(self, record):
-        is_sound = (
-            record.command.split()[1] == "0" and record.needs.submitter.may_repeat
-        )
-        is_outdated = Lack.VERSION in map(self.voids.get, record.runs)
-        is_excused = record.upheld or record.given_up or is_outdated or not is_sound
-        self.check(is_excused, "D20", "%s fails because of its machine", record.key)
+        """Check that a task has failed at home, unless it could not be checked."""
+        needs, words = record.needs, record.command.split()
+        submitter = needs.submitter
+        is_exempt = submitter.is_for_one_machine or wants_nodes_programs(needs)
+        is_exempt = is_exempt or not submitter.may_repeat or "connects" in words
+        is_void = any(self._is_final_void(record, run) for run in record.runs)
+        if is_exempt or is_void or record.upheld or record.given_up:
+            return
+        ended = [key for key, run in record.runs.items() if run.phase is Phase.ENDED]
+        lives = [self.lives[key] for key in ended]
+        offers = [life.process.node.executor.offer for life in lives]
+        is_checked = any(submitter.is_at(o["lasting_id"], o["site"]) for o in offers)
+        self.check(is_checked, "D20", "%s fails because of its machine", record.key)
 
     def _on_new(self, process, record):
         key, place = record.key, (record.order, record.key)
@@ -278,6 +298,8 @@ class Judge:
             is_own = value.worker == process.writer
             self.check(is_own, "S8", "%s of %s", value.phase, run)
             self.said[run, value.phase] = value.detail
+            is_requeued = value.phase is Phase.RETURNED and run in self.lives
+            self.check(not (is_requeued and value.is_direct), "DIRECT", "%s waits", run)
             if run in self.voids and value.phase is Phase.ENDED:
                 self._check_void_end(record, run)
         elif value.phase >= FINAL:
@@ -351,6 +373,9 @@ class Judge:
         self.check(digests <= process.host.files, "D18", "%s lacks its files", run)
         if record.needs.submitter is not None:
             self._check_software(process, run, here)
+            self._check_step(process, run, here)
+        if here.runs[run].is_direct:
+            self._check_direct(process, run, here)
         life = Life(run, record, process, t)
         taken = [one.cores for one in self.alive([process])]
         is_room = sum(taken) + life.cores <= process.host.cores
@@ -370,13 +395,10 @@ class Judge:
         required = {text.split()[1] for text in submitter.requirements}
         self.check(not required & host.lacks, "D20", "%s lacks its programs", run)
         me = process.node.executor.offer["lasting_id"]
-        is_home = me == submitter.node
-        self.check(is_home or submitter.programs != "mine", "D20", "%s strays", run)
-        blames = {one.detail.get("blame") for one in record.runs.values()}
-        is_repeat = not blames.isdisjoint([me, host.system]) and not record.upheld
-        # After a partition, a leader may grant before it has heard of the evidence.
-        is_new = is_home or not is_repeat or not self.is_healthy
-        self.check(is_new, "D20", "%s repeats a run that did not count", run)
+        is_home = submitter.is_at(me, host.name)
+        is_bound = submitter.programs in (USUAL, MINE) and not record.released
+        is_bound = is_bound and not wants_nodes_programs(record.needs)
+        self.check(is_home or not is_bound, "D20", "%s strays", run)
 
     def _check_copies(self, process, run, key):
         """Check that a second comrade knows a leader's grant to itself or its ghost."""
@@ -428,11 +450,14 @@ class Judge:
             rivals = [r for r, of in self.originals.items() if of == effect.run]
             has_lost = any(self.said.get((run, Phase.ENDED)) for run in rivals)
             self.check(has_lost, "RACE", "%s was not outrun", effect.run)
+        if life.is_direct and life.key in process.node.queue.records:
+            is_forced = effect.cause in (DELETED, HANDED_BACK)
+            self.check(is_forced, "DIRECT", "%s is stopped: %s", *effect[:2])
         if effect.cause == DUPLICATE and life.ended is None:
             lives = self.of_task[life.key]
-            recent = [one.run for one in lives if t - (one.ended or t) < STALE_S]
-            is_smallest = min(recent, key=run_order) == effect.run
-            self.check(not is_smallest, "S7", "%s is the smallest", effect.run)
+            recent = [one for one in lives if t - (one.ended or t) < STALE_S]
+            first = min(recent, key=lambda one: (not one.is_direct, run_order(one.run)))
+            self.check(first is not life, "S7", "%s is the smallest", effect.run)
 
     def on_death(self, process, delay):
         """Record the end of a process, and that of its tasks after a delay."""
@@ -474,7 +499,7 @@ class Judge:
         if host.lease:
             is_bare = not grant.keys() & {"way", "trace", "caller"}
             self.check(is_bare, "VIEW", "%s is borrowed: %s", host.name, grant)
-        if way is Way.PLAIN:
+        if way in (Way.PLAIN, Way.DIRECT):
             return
         is_possible = submitter.serves_views and not host.viewless
         is_possible = is_possible and bool(grant.keys() & {"caller", "trace"})
@@ -493,10 +518,18 @@ class Judge:
         count = sum(life.run in self.voids for life in self.of_task[record.key])
         self.check(count <= VOIDS_MAX, "VOID", "%s loops", record.key)
 
+    def _is_final_void(self, record, run):
+        kind = self.voids.get(run)
+        is_barred = (
+            kind in (Lack.DIRECT, Lack.REAL_PATH) and record.needs.results != "*"
+        )
+        has_connected = kind is not None and "connects" in record.command
+        return kind is Lack.VERSION or is_barred or has_connected
+
     def _check_void_end(self, record, run):
         """Check that a void run ends only if no further run may, or could, help."""
         is_last = record.deleted or not record.needs.submitter.may_repeat
-        is_last = is_last or self.voids[run] is Lack.VERSION
+        is_last = is_last or self._is_final_void(record, run)
         self.check(is_last and not record.runs[run].is_good, "VOID", "%s counts", run)
 
     def _check_grant_after_voids(self, leader, record, run):
@@ -522,18 +555,52 @@ class Judge:
             has_new_view = way is not Way.PLAIN and (is_served or not had_trace)
             may_change = is_served or record.released or "trace" not in earlier
             is_other_view = not is_same_machine and before != caller
+            is_viewless = way in (Way.PLAIN, Way.DIRECT)
             is_different = {
-                Lack.PROGRAM: way.has_callers_programs or not is_same_machine,
+                Lack.DIRECT: way is Way.DIRECT,
+                Lack.REAL_PATH: way is not Way.PLAIN or not is_home,
                 Lack.FILE: worker.is_trusted and (is_served or way is not Way.PLAIN),
                 Lack.CALLER: is_served or way is Way.PLAIN or not had_trace,
-                Lack.HOME: way is Way.PLAIN if before == caller else is_home,
+                Lack.HOME: is_viewless if before == caller else is_home,
                 Lack.CALLERS_FILE: has_new_view or is_home,
                 Lack.CALLERS_PROGRAM: has_new_view or may_change,
-                Lack.NO_VIEW: way is Way.PLAIN or is_other_view,
+                Lack.NO_VIEW: is_viewless or is_other_view,
                 Lack.SERVER: True,  # A new server starts.
                 Lack.VERSION: True,  # It left the failure to its rival.
             }[self.voids[key]]
             self.check(is_different, "VOID", "%s repeats %s", run, key)
+
+    # --- direct runs --------------------------------------------------------------
+
+    def _check_direct(self, process, run, record):
+        host, submitter = process.host, record.needs.submitter
+        is_home = process.node.executor.offer["lasting_id"] == submitter.node
+        self.check(is_home, "DIRECT", "%s is not at home", run)
+        for life in self.of_task.get(record.key, ()):
+            if life.is_direct and not self._may_be_forgotten(life):
+                is_retry = run_order(life.run)[0] < run_order(run)[0]
+                is_retry &= (life.run, Phase.ENDED) in self.said and life.fate != "0"
+                self.check(is_retry, "DIRECT", "%s repeats %s", run, life.run)
+        if record.label and submitter.direct != SIDE_BY_SIDE:
+            for life in self.alive([life.process for life in self.lives.values()]):
+                is_mate = life.is_direct and life.label == record.label
+                is_beside = is_mate and life.host is host
+                self.check(not is_beside, "DIRECT", "%s overlaps %s", run, life.run)
+
+    def _may_be_forgotten(self, life):
+        return life.begun <= self.wiped_at.get(life.host.name, -1.0)
+
+    def _check_step(self, process, run, record):
+        if self.is_ghost(process) or not record.needs.after:
+            return
+        is_direct, queue = record.runs[run].is_direct, process.node.queue
+        listed = record.needs.submitter.listed_us / 1e6
+        for earlier in (t for label in record.needs.after for t in queue.job_of(label)):
+            is_early = is_direct and earlier.is_away
+            self.check(not is_early, "STEP", "%s lacks the results before it", run)
+            told = earlier.runs.get(earlier.telling_run())
+            is_unseen = told and told.is_direct and told.detail.get("end", 0) > listed
+            self.check(is_direct or not is_unseen, "STEP", "%s is not direct", run)
 
     # --- disks --------------------------------------------------------------------
 

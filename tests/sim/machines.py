@@ -19,7 +19,7 @@ from cluster.working import worker
 from ghost import FORMER_MAX
 from net import DEAD_S
 from node.relay import FRESH_S
-from records.ended import OUT_OF_MEMORY, Ended, Void
+from records.ended import OUT_OF_MEMORY, TIMED_OUT, Ended, Void
 from records.needs import File
 from records.submitter import PROGRAM, requirement
 from records.ways import Way, way_of
@@ -437,8 +437,9 @@ class Worker(Process, Store, Views):
     def begin_run(self, effect, turns=None):
         """Start a run of `SECONDS EXIT [MACHINE..] [+PROGRAM..] [new] [=BYTES PATH]`.
 
-        It fails on those machines, calls those programs, fails on an old system if it
-        says `new`, and leaves a result of that size. views.py has further words.
+        It fails on those machines, and with the programs of one that lacks those
+        programs, or of an old system if it says `new`. With `hangs` a failure is a
+        time-out. It leaves a result of that size. views.py has further words.
         """
         world, host, executor = self.world, self.host, self.node.executor
         if world.rng.random() < host.refusal:
@@ -456,12 +457,14 @@ class Worker(Process, Store, Views):
         if float(seconds) and not turns:  # Only the end of an instant run is reported.
             world.after(delay, self.tell, executor.on_started, effect.run, host.wall())
         grant = effect.record.runs[effect.run].detail
-        is_old = host.system == OLD and not way_of(grant).has_callers_programs
-        is_too_old = "new" in bad and is_old
-        code = 1 if host.name in bad or is_too_old else int(code)
+        unusable = {"+" + name for name in host.lacks}
+        unusable.update(["new"] * (host.system == OLD))
+        is_lacking = unusable & set(bad) and not way_of(grant).has_callers_programs
+        code = 1 if host.name in bad or is_lacking else int(code)
         took = float(seconds) * (1 if "sleeps" in bad else host.pace)
         took += world.waits.get(effect.run, 0.0)
-        end = effect.run, code, "", took, effect.record
+        cause = TIMED_OUT if code and "hangs" in bad else ""
+        end = effect.run, code, cause, took, effect.record
         took += 0.001 if turns else 0.03
         world.after(took, self._end_unless_frozen, self._frozen_for(), end)
 
@@ -514,12 +517,17 @@ class Worker(Process, Store, Views):
             if is_killed:
                 code, cause = 137, OUT_OF_MEMORY
             self.world.judge.on_end(run, code, cause or lack and "void")
-            times = self.host.wall(), self.host.wall(), took
-            outputs = self.output_of(run), [0, ""], *self.results_of(run, words)
+            is_direct = self.world.judge.lives[run].is_direct
+            # The end of a direct run is compared with other times of its machine.
+            end = self.host.steady_wall() if is_direct else self.host.wall()
+            times = self.host.wall(), end, took
+            results = self.results_of(run, () if is_direct else words)
+            outputs = self.output_of(run), [0, ""], *results
             ended = Ended(run, code, cause, *times, *outputs)
             ended = ended._replace(void=Void(kind, lack) if lack else None)
             ended = ended._replace(waited=self.world.waits.get(run), peak=peak)
             ended = ended._replace(cpu=0.0 if "sleeps" in words else None)
+            ended = ended._replace(connected="connects" in words or None)
             if "rare" in words and way_of(grant) in (Way.FULL, Way.DIRECTORY):
                 ended = ended._replace(untraced=True)
             elif words and "trace" in grant and not (traced or lack):

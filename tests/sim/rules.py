@@ -10,6 +10,7 @@ from cluster import ghostcore
 from cluster.attachment import Attachment
 from cluster.clairvoyance import Clairvoyance
 from cluster.contents.due_results import DueResults
+from cluster.contents.inheritance import Chains
 from cluster.core import Core
 from cluster.ghostcore import GhostCore
 from cluster.replication import membership, persistence, replication
@@ -17,9 +18,9 @@ from cluster.replication.membership import Membership
 from cluster.replication.persistence import Persistence
 from cluster.replication.replication import Replication
 from cluster.scheduling import scheduler
-from cluster.scheduling.jobs import verdicts
-from cluster.scheduling.jobs.verdicts import Verdicts
-from cluster.scheduling.rules import pairing
+from cluster.scheduling.jobs import findings, verdicts
+from cluster.scheduling.jobs.findings import Verdicts
+from cluster.scheduling.rules import pairing, way_rules
 from cluster.scheduling.rules.way_choice import WayChoice
 from cluster.scheduling.scheduler import Scheduler
 from cluster.scheduling.unrunnable import UnrunnableTasks
@@ -32,10 +33,12 @@ from taskqueue import Queue
 from tests.cluster.replication import test_membership as ballots
 from tests.cluster.scheduling import test_scheduler as grants
 from tests.sim import machines
+from tests.sim import test_direct_runs as direct
 from tests.sim import test_ghost_histories as ghosts
 from tests.sim import test_histories as histories
 from tests.sim import test_racing as racing
 from tests.sim import test_stored_tasks as stored
+from tests.sim import test_unalike_machines as unalike
 from tests.sim import test_ways as ways
 from tests.sim.faults import simulate
 
@@ -384,22 +387,98 @@ rule(
     histories.test_a_task_that_kills_each_node_it_runs_on_is_given_up,
 )
 rule(
-    "a job avoids the machines that its runs blame",
+    "a job avoids what its runs blame",
     (Verdicts, "restrictions", always(Restrictions())),
-    random_seeds,
-    4,
+    unalike.test_a_check_that_succeeds_moves_the_job_and_requeues_the_other_failures,
+)
+
+# --- failures elsewhere ---------------------------------------------------------------
+
+rule(
+    "a failure elsewhere is checked",
+    (verdicts, "why_unchecked", always("a rule is broken")),
+    unalike.test_a_failure_elsewhere_is_tried_once_at_home_and_that_run_counts,
 )
 rule(
-    "a failure on another system is checked",
-    (verdicts, "QUICK_S", -1.0),
-    random_seeds,
-    20,
+    "a failure after a connection is not checked",
+    (verdicts, "why_unchecked", always("")),
+    unalike.test_a_failure_that_may_not_be_repeated_is_not_checked,
+    *("connects", {}, {}, ""),
 )
 rule(
     "a failure that cannot be checked counts",
     (UnrunnableTasks, "_uphold", nothing),
-    random_seeds,
-    4,
+    unalike.test_a_failure_counts_if_home_cannot_take_the_task,
+    "draining",
+)
+rule(
+    "confirmed failures end the checks",
+    (findings, "CONFIRMED_MAX", 99),
+    unalike.test_after_three_confirmed_failures_only_time_outs_and_waits_are_checked,
+    *("", False, False),
+)
+rule(
+    "rare failures exclude no machine",
+    (findings, "RARE_SHARE", 0.0),
+    unalike.test_rare_failures_that_succeed_at_home_exclude_no_machine,
+)
+rule(
+    "unchecked failures count against their machine",
+    (Scheduler, "is_failing", no),
+    unalike.test_a_broken_machine_does_not_use_up_a_job_whose_home_checks_nothing,
+)
+
+# --- direct runs ----------------------------------------------------------------------
+
+rule(
+    "a comrade stores a direct grant before its start",
+    (RunKeeper, "_awaits_disk", no),
+    direct.test_a_direct_run_is_not_repeated_after_a_power_cut_at_its_start,
+    "b",
+)
+rule(
+    "a ghost stores a direct grant before its start",
+    (GhostCore, "persist", write_no_end),
+    direct.test_a_direct_run_is_not_repeated_after_a_power_cut_at_its_start,
+    "x",
+)
+rule(
+    "a direct run that has lost its node fails",
+    (Record, "lost_direct_runs", always([])),
+    direct.test_a_direct_run_fails_as_half_written_when_its_node_ends,
+    *("kill", "a"),
+)
+rule(
+    "a direct run that is stopped fails",
+    (worker, "_cut_off", always(verdicts.RunDecision())),
+    direct.test_a_direct_run_fails_as_half_written_when_its_node_ends,
+    *("stop", "a"),
+)
+rule(
+    "a direct run gives way to no other",
+    (rival_runs, "must_finish", no),
+    direct.test_a_direct_run_prevails_over_a_run_that_returns_from_a_partition,
+    5,
+)
+rule(
+    "a job's direct runs take turns",
+    (RunKeeper, "_shares_turn", no),
+    direct.test_a_worker_keeps_the_turns_even_if_its_leader_does_not,
+)
+rule(
+    "a step after a direct run is direct",
+    (Chains, "follows_direct", no),
+    direct.test_the_steps_after_a_direct_job_run_directly,
+)
+rule(
+    "a direct step waits for earlier deliveries",
+    (Chains, "undelivered_before", nothing),
+    direct.test_a_direct_step_starts_once_the_earlier_results_are_delivered,
+)
+rule(
+    "a direct step waits for no delivery that has failed",
+    (way_rules, "_may_arrive", yes),
+    direct.test_a_direct_step_fails_if_an_earlier_delivery_has_failed,
 )
 
 # --- races ----------------------------------------------------------------------------
@@ -432,9 +511,21 @@ rule(
 )
 rule(
     "a void run is repeated in another way",
-    (verdicts, "ANY_VIEW", "nothing"),
+    (verdicts, "INDIRECT", "nothing"),
+    random_seeds,
+    5,
+)
+rule(
+    "a default job has its caller's programs",
+    (way_rules, "needs_callers_programs", no),
     random_seeds,
     2,
+)
+rule(
+    "a void run that has connected is not repeated",
+    (verdicts, "_why_final", always("")),
+    ways.test_a_void_run_that_may_not_be_repeated_fails_and_moves_the_rest_home,
+    *("private connects", {}),
 )
 rule(
     "a view is granted only where it can work",

@@ -155,9 +155,12 @@ def test_a_copy_that_wins_is_no_attempt():
     assert records(world)[0].next_attempt() == 1
 
 
-def test_the_failure_of_the_original_counts_and_stops_the_copy():
+@pytest.mark.parametrize("word, node", [("connects", "b"), ("", "a")])
+def test_the_failure_of_the_original_stops_the_copy_and_counts_or_is_checked(
+    word, node
+):
     world = misjudged(b=1)
-    assert outcome(world, late_task(world, "10 1")) == (State.FAILED, "b")
+    assert outcome(world, late_task(world, "10 1 " + word)) == (State.FAILED, node)
     assert [run.detail["why"] for run in copies(world)] == [rival_runs.SUPERFLUOUS]
 
 
@@ -169,9 +172,8 @@ def test_a_copy_that_fails_is_not_repeated():
 
 def test_no_copy_overtakes_a_failure_whose_files_are_being_collected():
     world = misjudged(b=3)
-    key, worker = late_task(world, "10 0 b"), world.hosts["b"].process
+    key, worker = late_task(world, "10 0 b connects"), world.hosts["b"].process
     worker.node.executor.failed.update(worker.runs)
-    world.judge._on_failed = lambda record: None  # It fails only on that machine.
     assert outcome(world, key) == (State.FAILED, "b") and copies(world)[0].is_good
 
 

@@ -26,12 +26,12 @@ def test_no_seed_breaks_a_turn_or_a_limit():
     assert set(seen) == rules or len(seeds) < 20
 
 
-def test_a_task_that_always_runs_out_of_memory_fails_after_one_repeat():
+def test_a_task_that_always_runs_out_of_memory_fails_after_a_repeat_and_a_check():
     world = cluster(2)
     world.memory_of = lambda *args: (None, True)
     (key,) = added(world, "a", 1, "1 1", submitter=Submitter("a", NEW), results="")
     finish(world)
-    assert len(begun(world)) == 2
+    assert begun(world) == ["a", "b", "a"]
     assert world.node("a").queue.records[key].state is State.FAILED
 
 

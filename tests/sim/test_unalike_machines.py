@@ -1,18 +1,21 @@
-"""Lookups, void runs and checked failures, on one new machine and several old ones."""
+"""Lookups and checked failures, on one new machine and several old ones."""
 
 import pytest
 
 from cluster.scheduling import unrunnable
-from cluster.scheduling.jobs.verdicts import DOUBTS_MAX
-from commands.following import reasons
+from cluster.scheduling.jobs.findings import CONFIRMED_MAX, DOUBTS_MAX
+from commands.following import causes, reasons
 from records.needs import Needs
 from records.record import NewTask, Phase, State
-from records.submitter import Submitter
+from records.submitter import MINE, NODE, Submitter
+from tests.sim.scenes import begun
 from tests.sim.views import NEW, OLD
 from tests.sim.world import World
 from tests.support.tiers import slow
 
 CONVERT = {"required": ("program convert",)}
+# On one machine: too few cleared failures, too few open ones, and one for each core.
+WASTED_MAX = 2 * (DOUBTS_MAX - 1) + 2
 
 
 def unalike(names="abc", ghosts="x", lacking="bcx"):
@@ -99,30 +102,22 @@ def test_a_machine_that_lacks_a_program_gets_only_the_tasks_of_other_jobs():
     finish(world)
     job = world.node("a").queue.job("job")
     assert states(job) == {State.DONE}
-    assert all(machines_of(world, job).count(name) <= 3 for name in "bcx")
+    assert all(machines_of(world, job).count(name) <= WASTED_MAX for name in "bcx")
     assert {record.telling_run()[0] for record in job} == {"1"}  # the attempt
 
 
-def test_why_shows_a_void_run_and_the_machine_that_the_task_waits_for():
+def test_a_failure_elsewhere_is_tried_once_at_home_and_that_run_counts():
     world = unalike("ab", "", "b")
-    world.node("a").executor.offer["draining"] = True
+    world.add("a", 1, "3 0", cores=2, conditions=("worker:tag new",))
+    world.run(1)
     add(world, 1, "1 0 +convert")
-    world.run(60)
-    (record,) = world.node("a").queue.job("job")
-    text = "\n".join(reasons.explain(world.node("a"), record))
-    assert "a run on b did not count: that machine lacks convert" in text
-    assert "b: it lacks convert; a: the node is draining" in text
-    assert record.state is State.WAITING and machines_of(world, [record]) == "b"
-
-
-def test_with_no_repeats_a_void_run_fails_with_its_cause_and_spares_the_rest():
-    world = unalike("ab", "", "b")
-    add(world, 10, "1 0 +convert", {"may_repeat": False})
-    records = finish(world)
-    failed = [record for record in records if record.state is State.FAILED]
-    assert len(machines_of(world, records)) == 10
-    assert set(machines_of(world, failed)) == {"b"} and len(failed) <= 3
-    assert {reasons.cause(record) for record in failed} == {"the machine lacks convert"}
+    add(world, 1, "1 1", label="bad")
+    _, cleared, confirmed = finish(world)
+    assert (cleared.state, confirmed.state) == (State.DONE, State.FAILED)
+    for record in (cleared, confirmed):
+        assert begun(world, record.key) == ["b", "a"]
+        assert reasons.detail(record)["node"] == "a"
+    assert not causes.next_step(world.node("a"), [confirmed])
 
 
 @pytest.mark.medium
@@ -132,15 +127,40 @@ def test_a_check_that_succeeds_moves_the_job_and_requeues_the_other_failures():
     records = finish(world)
     started = machines_of(world, records)
     assert states(records) == {State.DONE} and started.count("a") == 40
-    assert len(started) - 40 <= 3 * 2 + DOUBTS_MAX  # one round of the old cores
+    assert len(started) - 40 <= 3 * WASTED_MAX
 
 
-def test_a_check_that_fails_is_not_repeated():
-    world = unalike()
-    add(world, 30, "1 1")
+def test_rare_failures_that_succeed_at_home_exclude_no_machine():
+    world = unalike("ab", "")
+    needs = Needs(submitter=Submitter("a", NEW))
+    commands = (["0.3 0 b"] * 3 + ["0.3 0"] * 25) * 5
+    commands[:2] = ["0.3 0"] * 2
+    world.add_list("a", [NewTask(each, needs, label="job") for each in commands])
+    world.run(0.2)
     records = finish(world)
-    assert states(records) == {State.FAILED}
-    assert len(machines_of(world, records)) == 31
+    failed = [r for r in records if begun(world, r.key) == ["b", "a"]]
+    assert states(records) == {State.DONE} and len(failed) > DOUBTS_MAX
+    assert "b" in machines_of(world, records[-8:])
+
+
+@pytest.mark.parametrize(
+    "words, has_waited, is_checked",
+    [("", False, False), ("hangs", False, True), ("", True, True)],
+)
+def test_after_three_confirmed_failures_only_time_outs_and_waits_are_checked(
+    words, has_waited, is_checked
+):
+    world = unalike("ab", "")
+    if has_waited:
+        world.on_start = lambda process, start: world.waits.update({start.run: 0.1})
+    add(world, 24, "1 1 " + words)
+    records = finish(world)
+    histories = ["".join(begun(world, record.key)) for record in records]
+    assert states(records) == {State.FAILED} and set(histories) <= {"a", "b", "ba"}
+    if is_checked:
+        assert "b" not in histories and histories.count("ba") > CONFIRMED_MAX + 1
+    else:  # Home has two cores, so one further check may have begun.
+        assert "b" in histories and histories.count("ba") - CONFIRMED_MAX in (0, 1)
 
 
 def test_a_check_does_not_count_as_a_retry():
@@ -154,29 +174,59 @@ def test_a_check_does_not_count_as_a_retry():
 
 
 @pytest.mark.parametrize(
-    "command, wishes",
+    "words, wishes, needs, why",
     [
-        ("11 1", {}),
-        ("1 1", {"may_repeat": False}),
-        ("1 1", {"is_for_one_machine": True}),
+        ("", {"may_repeat": False}, {}, "it has --retries 0"),
+        ("", {"is_for_one_machine": True}, {}, "that machine's programs"),
+        ("", {"programs": NODE}, {}, "that machine's programs"),
+        ("", {}, {"conditions": ("worker:tag old",)}, "that machine's programs"),
+        ("connects", {}, {}, "it had connected to another machine"),
     ],
 )
-def test_a_failure_without_a_sign_or_without_permission_to_repeat_is_not_checked(
-    command, wishes
-):
-    world = unalike()
-    add(world, 8, command, wishes)
-    assert len(machines_of(world, finish(world))) == 8
+def test_a_failure_that_may_not_be_repeated_is_not_checked(words, wishes, needs, why):
+    world = unalike("ab", "")
+    add(world, 4, "1 0 b " + words, wishes, **needs)
+    records = finish(world)
+    failed = [record for record in records if record.state is State.FAILED]
+    assert len(machines_of(world, records)) == 4
+    assert causes.describe(world.node("a"), failed).endswith(why)
 
 
-def test_on_identical_machines_only_an_illegal_instruction_is_checked():
-    world = World(1, "abc")
-    world.play("start a; start b; start c")
-    world.run(5)
-    add(world, 12, "1 1")
-    assert len(machines_of(world, finish(world))) == 12
-    add(world, 12, "20 132", label="illegal")
-    assert len(machines_of(world, finish(world, seconds=200))) == 24 + 1
+@pytest.mark.parametrize("home", ["draining", "paused", "full", "off"])
+def test_a_failure_counts_if_home_cannot_take_the_task(home):
+    world = unalike("ab", "")
+    if home == "full":
+        world.add("a", 1, "100 0", cores=2, conditions=("worker:tag new",))
+    elif home == "paused":
+        world.node("a").pausing.pause(None)
+    else:
+        world.node("a").executor.offer["draining"] = True
+    world.run(1)
+    add(world, 1, "1 0 b")
+    if home == "off":
+        world.stop("a")
+    (record,) = world.node("b").queue.job("job")
+    patience_s = unrunnable.AWAY_S if home in ("full", "off") else 0
+    assert world.until(lambda: record.state is State.FAILED, patience_s + 3)
+    assert begun(world, record.key) == ["b"]
+    message = causes.describe(world.node("b"), [record])
+    assert message.endswith("It was not checked on a, since that could not take it")
+
+
+def test_a_broken_machine_does_not_use_up_a_job_whose_home_checks_nothing():
+    world = unalike("abc", "", "b")
+    world.node("a").executor.offer["draining"] = True
+    world.hosts["b"].pace = 0.05  # Failing is quick.
+    add(world, 40, "0.5 0 +convert")
+    failed = [record for record in finish(world) if record.state is State.FAILED]
+    assert len(failed) < 10
+
+
+def test_the_retry_of_an_unchecked_failure_goes_to_another_machine():
+    world = unalike("abc", "", "b")
+    world.node("a").executor.offer["draining"] = True
+    add(world, 4, "1 0 +convert", retries=1)
+    assert states(finish(world)) == {State.DONE}
 
 
 def test_failures_count_after_a_single_wait_for_an_absent_last_resort():
@@ -191,7 +241,7 @@ def test_failures_count_after_a_single_wait_for_an_absent_last_resort():
 @pytest.mark.medium
 def test_a_task_waits_for_the_only_machine_that_has_its_program():
     world = unalike()
-    add(world, 8, "2 0 +convert")
+    add(world, 8, "2 0 +convert", CONVERT)
     world.kill("a")
     world.run(120)
     node = world.node("b")
@@ -203,14 +253,14 @@ def test_a_task_waits_for_the_only_machine_that_has_its_program():
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("wishes", [{}, slow(CONVERT), slow({"programs": "mine"})])
+@pytest.mark.parametrize("wishes", [CONVERT, slow({"programs": MINE})])
 def test_a_job_that_no_permitted_machine_can_run_fails_with_the_cause(wishes):
     world = unalike()
     add(world, 700, "1 0 +convert", wishes, conditions=("worker:tag old",))
     records = finish(world, seconds=20)
     (cause,) = {record.given_up for record in records}
     assert cause.startswith("no machine can run it; b: ")
-    assert "--programs mine" in cause if "programs" in wishes else "convert" in cause
+    assert ("the programs of a" if "programs" in wishes else "lacks convert") in cause
 
 
 def test_a_task_is_not_given_up_while_a_machine_that_may_have_the_program_is_away():
@@ -227,7 +277,7 @@ def test_an_absent_machine_that_the_job_may_not_use_holds_nothing_up():
     world = unalike()
     world.stop("c")
     world.run(3)
-    add(world, 2, "1 0 +convert", conditions=("worker:tag b",))
+    add(world, 2, "1 0 +convert", CONVERT, conditions=("worker:tag b",))
     assert states(finish(world, seconds=10)) == {State.FAILED}
 
 
@@ -250,7 +300,7 @@ def test_a_new_leader_does_not_check_again_what_the_old_one_is_checking():
     assert world.until(lambda: any(len(r.runs) > 1 for r in queue.job("job")), 20)
     world.run(1)
     world.kill("b")
-    assert len(machines_of(world, finish(world, "d"))) == 7
+    assert all(begun(world, r.key).count("d") <= 1 for r in finish(world, "d"))
 
 
 def test_the_only_machine_that_can_run_a_failing_job_is_not_slowed_down():

@@ -13,6 +13,7 @@ from cluster.departure import Departure, PowerOffAnswer
 from cluster.replication.adding import Adder
 from records.needs import Needs
 from records.record import NewTask, State
+from records.submitter import ANY
 from tests.sim.faults import large_files
 from tests.sim.judge import Broken
 from tests.sim.notices import simulate_notices
@@ -123,8 +124,14 @@ def test_once_it_is_said_the_job_finishes_without_the_caller(seed):
     kinds = ["old", "old", "new", "foreign", "viewless"]
     laptop = Laptop({name: rng.choice(kinds) for name in sorted(names)}, seed, caller)
     laptop.world.play(rng.choice(FAULTS))
-    wishes = rng.choice([{}, {}, {}, {"programs": "mine"}, {"programs": "node"}])
-    laptop.map(rng.choice(JOBS), rng.choice([(), large_files(9)]), **wishes)
+    wishes = rng.choice(
+        [{}, {}, {"programs": ANY}, {"programs": "mine"}, {"programs": "node"}]
+    )
+    words = rng.choice(JOBS)
+    if wishes.get("programs") in (ANY, "node"):  # The line must name what it needs.
+        words = words.replace("new", "+convert")
+        wishes["required"] = ("program convert",) * ("+convert" in words)
+    laptop.map(words, rng.choice([(), large_files(9)]), **wishes)
     if laptop.may_leave():
         assert laptop.finishes_after(rng.choice(["power_off", "suspend", "stop"]))
     else:
@@ -132,10 +139,13 @@ def test_once_it_is_said_the_job_finishes_without_the_caller(seed):
 
 
 @pytest.mark.parametrize("caller, other", ["ab", "ya"])
-@pytest.mark.parametrize("kind, words", [("old", "+convert"), ("viewless", "")])
-def test_it_is_said_after_a_first_success_elsewhere(caller, other, kind, words):
+@pytest.mark.parametrize(
+    "kind, words, wishes",
+    [("old", "+convert", {}), ("viewless", "", {"programs": ANY})],
+)
+def test_it_is_said_after_a_first_success_elsewhere(caller, other, kind, words, wishes):
     laptop = Laptop({other: kind}, caller=caller)
-    laptop.map(words, large_files(1))
+    laptop.map(words, large_files(1), **wishes)
     assert laptop.may_leave() and laptop.said == {
         PowerOffAnswer.NOT_YET,
         PowerOffAnswer.YES,
@@ -148,8 +158,14 @@ def test_it_is_said_after_a_first_success_elsewhere(caller, other, kind, words):
     [
         ({}, {}, PowerOffAnswer.ALONE),
         ({"x": "new"}, {}, PowerOffAnswer.NO),
-        ({"b": "viewless"}, {"words": "+convert"}, PowerOffAnswer.NO),
-        ({"b": "viewless"}, {"words": "unsent"}, PowerOffAnswer.NOT_YET),
+        ({"b": "viewless"}, {}, PowerOffAnswer.NO),
+        ({"b": "viewless"}, {"words": "+convert", "programs": ANY}, PowerOffAnswer.NO),
+        ({"b": "new"}, {"words": "links"}, PowerOffAnswer.NO),
+        (
+            {"b": "viewless"},
+            {"words": "unsent", "programs": ANY},
+            PowerOffAnswer.NOT_YET,
+        ),
         ({"b": "old"}, {"words": "rare"}, PowerOffAnswer.NOT_YET),
         ({"b": "new"}, {"words": "private"}, PowerOffAnswer.NO),
         ({"b": "new"}, {"may_repeat": False}, PowerOffAnswer.NO),

@@ -2,7 +2,6 @@
 
 Words in a task's command say what it does, and so where it is void:
 
-    +PROGRAM   calls a program        with the programs of a machine that lacks it
     unsent     reads an unsent file   in a plain workspace, until it has been missed
     rare       reads a file that no trace has      in a view, while the caller is away
     late       loads a module that no trace has    the same
@@ -11,11 +10,14 @@ Words in a task's command say what it does, and so where it is void:
     unlisted   reads in a folder that cannot be listed     in any view, even at home
     set-id     cannot work in a view  in any view
     changed    reads a file that has changed since the add     in any view; it fails
+    links      makes what cannot travel     unless it runs directly
+    pwd        prints its directory   in a plain workspace at home
     posts      has an effect at its end     as a sealed copy
 
 Any run in a view needs the caller or its job's trace, and a server that does not crash.
 A trace has the programs for the values of the tasks that made or extended it.
-With the word `sleeps`, a task needs no processor.
+With the word `sleeps`, a task needs no processor, and with `connects` it connects to
+another machine.
 """
 
 import hashlib
@@ -23,7 +25,7 @@ import hashlib
 from records.ended import Lack, MadeTrace
 from records.needs import File, Workspace
 from records.record import SMALL_BYTES, Content
-from records.submitter import DIRECTORY_NAME, Submitter
+from records.submitter import DIRECTORY_NAME, USUAL, Submitter
 from records.ways import Way, way_of
 
 HERE, FOREIGN = "x86_64", "aarch64"  # architectures; callers have the first
@@ -39,7 +41,7 @@ IN_NO_TRACE = {
     "late": Lack.CALLERS_PROGRAM,
     "computed": Lack.CALLERS_FILE,
 }
-NOTHING = "", Lack.PROGRAM
+NOTHING = "", None
 
 
 def equip(host, kind):
@@ -51,11 +53,17 @@ def equip(host, kind):
     host.lease = LEASE_S if kind == "borrowed" else 0  # It offers views all the same.
 
 
-def served_by(process, **wishes):
+def served_by(process, results="*", **wishes):
     """Return the needs of a task whose submitter serves views."""
-    site = process.host.name
-    submitter = Submitter(process.node_id, NEW, serves_views=True, site=site, **wishes)
-    return dict(submitter=submitter, files=(INDEX,), workspace=Workspace(), results="")
+    host = process.host
+    usual = dict(programs=USUAL, listed_us=int(1e6 * host.steady_wall()))
+    caller = process.node.executor.offer["lasting_id"]
+    submitter = Submitter(caller, NEW, serves_views=True, site=host.name)
+    submitter = submitter._replace(**{**usual, **wishes})
+    files = (INDEX,)
+    return dict(
+        submitter=submitter, files=files, workspace=Workspace(), results=results
+    )
 
 
 class Views:
@@ -64,13 +72,16 @@ class Views:
     def lack_of(self, record, grant):
         """Return what a run that ends now has lacked, and the kind of that."""
         way, words = way_of(grant), record.command.split()[2:]
-        called = {word[1:] for word in words if word.startswith("+")}
-        if not way.has_callers_programs and called & self.host.lacks:
-            return min(called & self.host.lacks), Lack.PROGRAM
+        if way is Way.DIRECT:
+            return NOTHING
         if "posts" in words and "sealed" in grant:
             return "it uses the network", Lack.EFFECT
+        if "links" in words:
+            return "it makes a hard link", Lack.DIRECT
         if way is not Way.PLAIN:
             return self._lack_in_view(record, grant, words)
+        if "pwd" in words and record.needs.submitter.site == self.host.name:
+            return "it prints the path of its copy", Lack.REAL_PATH
         if "unsent" not in words:
             return NOTHING
         if self.host.lease or not any(

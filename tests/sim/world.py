@@ -306,12 +306,22 @@ class World:
         self.judge.asked[self.tickets] = (process, what, self.t)
         return process
 
-    def add(self, name, count=1, command="1 0", own="", label="", origin="", **needs):
+    def add(
+        self,
+        name,
+        count=1,
+        command="1 0",
+        own="",
+        label="",
+        origin="",
+        home="",
+        **needs,
+    ):
         """Add tasks at a node; return the ticket. `command` is seconds and exit code.
 
         `own` is the user's id, `label` the job, and `origin` the task that is retried.
         """
-        task = NewTask(command, Needs(**needs), own, label, origin)
+        task = NewTask(command, Needs(**needs), own, label, origin, home)
         return self.add_list(name, [task] * count)
 
     def add_list(self, name, tasks, wait_for_files=True):
