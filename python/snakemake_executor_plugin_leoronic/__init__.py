@@ -12,7 +12,6 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import AsyncIterator
 
 from snakemake_interface_executor_plugins.executors.base import SubmittedJobInfo
-from snakemake_interface_executor_plugins.executors.real import RealExecutor
 from snakemake_interface_executor_plugins.executors.remote import RemoteExecutor
 from snakemake_interface_executor_plugins.settings import CommonSettings, SharedFSUsage
 from snakemake_interface_executor_plugins.utils import format_cli_arg
@@ -20,6 +19,7 @@ from snakemake_interface_executor_plugins.utils import format_cli_arg
 from . import job_files, rules, shell_rules
 from .executor_settings import ExecutorSettings
 from .internals import VERSION, SnakemakeJob, Workflow
+from .job_arguments import job_arguments
 from .job_client import Client, find_leoronic, most_cores
 from .job_task import JobTask
 from .launcher import Launcher, inherited_variables
@@ -174,7 +174,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         """Return the arguments for a node's Snakemake, which waits for no files."""
         # Rules may compute with `workflow.cores`, so the node gets the same number.
         cores = max(job.threads, 1) if self.cores == "all" else self.cores
-        arguments = str(RealExecutor.get_job_args(self, job, cores=cores))
+        arguments = " ".join(map(shlex.quote, job_arguments(job, self.workflow, cores)))
         # Only a group's temp() outputs may be gone when they are checked here.
         keeps_temp = self.workflow.storage_settings.notemp or not job.is_group()
         return arguments + " --notemp" * keeps_temp

@@ -66,6 +66,8 @@ class SnakemakeRule(Protocol):
     run_func: FunctionType
     cache: RuleCache | None
 
+    def get_wildcards(self, requested_output: str) -> Mapping[str, str]: ...
+
 
 class SnakemakeJob(Protocol):
     """A job, or a group of jobs."""
@@ -81,7 +83,9 @@ class SnakemakeJob(Protocol):
     benchmark: JobFile | None
     params: Iterable[object]
     wildcards: object
+    wildcards_dict: Mapping[str, str]
     jobid: int
+    attempt: int
     is_shell: bool
     is_shadow: bool
     conda_env_spec: object
@@ -89,6 +93,7 @@ class SnakemakeJob(Protocol):
     env_modules: object
 
     def is_group(self) -> bool: ...
+    def products(self) -> Iterable[JobFile]: ...
     def check_protected_output(self) -> Awaitable[None]: ...
     def remove_existing_output(self) -> Awaitable[None]: ...
 
@@ -97,6 +102,7 @@ class Dag(Protocol):
     """All jobs."""
 
     def get_sources(self) -> Iterable[str]: ...
+    def get_unneeded_temp_files(self, job: SnakemakeJob) -> Iterable[str]: ...
 
 
 class Bookkeeping(Protocol):

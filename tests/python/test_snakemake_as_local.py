@@ -130,6 +130,28 @@ rule script:
     script: "script.py"
 """,
 }
+WILDCARDS = {
+    "work/k=1.out": "the user's\n",
+    "work/script.py": """
+print(snakemake.wildcards.name, file=open(snakemake.output[0], "w"))
+""",
+    "work/Snakefile": r"""
+rule all:
+    input: "k=1,j=2.out", "'a'.out", "it's $HOME \\n.out", 'b,"c".twice'
+rule script:
+    output: "{name}.out"
+    script: "script.py"
+rule first:
+    output: temp("{name}.once")
+    group: "both"
+    script: "script.py"
+rule second:
+    input: "{name}.once"
+    output: "{name}.twice"
+    group: "both"
+    script: "script.py"
+""",
+}
 
 
 def check_as_local(cluster, files, *options):
@@ -170,6 +192,10 @@ class TestInFullViews:
     def test_a_job_may_have_more_inputs_than_a_task_has_options(self, cluster):
         files = {f"work/in/{number}": str(number) for number in range(4100)}
         check_as_local(cluster, {**files, "work/Snakefile": GATHER})
+
+    def test_a_wildcard_may_have_commas_and_quotes(self, cluster):
+        files, _ = check_as_local(cluster, WILDCARDS)
+        assert files["work/k=1,j=2.out"] == b"k=1,j=2\n"
 
     def test_the_snakefile_may_be_outside_the_working_directory(self, cluster):
         check_as_local(cluster, MOVED, "--configfile=more.yaml")
