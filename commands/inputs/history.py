@@ -46,7 +46,7 @@ class History:
         self._manifests: dict[str, Versions] = {}  # of inputs, by digest
         self._results: dict[str, Versions] = {}  # likewise
         self._lost: set[str] = set()  # manifests that no node could supply
-        self._replaced: dict[str, Sequence[str]] = {}  # by the digest of a result
+        self._bases: dict[str, Versions] = {}  # by result: the versions before it
         self._changed: dict[str, list[str]] = {}  # by the digest of a whole layer
         self._shared_beyond: dict[Layer | None, list[str]] = {}
         self._shared: Sequence[str] = ()
@@ -65,7 +65,7 @@ class History:
     def forget_results(self) -> None:
         """Free the results that have been read."""
         self._results = {}
-        self._replaced = {}
+        self._bases = {}
 
     async def load_results(self, records: Iterable[Record]) -> None:
         """Read what some tasks produced in one step, as far as it is on this node."""
@@ -75,15 +75,15 @@ class History:
         outlined = store.contents.originals.sizes
         small = await store.outputs([d for d in digests if d not in outlined])
 
-        def load() -> dict[str, tuple[Versions | None, list[str]]]:
+        def load() -> dict[str, tuple[Versions | None, Versions]]:
             sources = ((d, small.get(d) or _local(store.contents, d)) for d in digests)
             return {digest: _load(source) for digest, source in sources}
 
-        for digest, (versions, replaced) in (await self._call.in_thread(load)).items():
+        for digest, (versions, bases) in (await self._call.in_thread(load)).items():
             if versions is not None:
                 self._results[digest] = versions
-            if replaced:
-                self._replaced[digest] = replaced
+            if bases:
+                self._bases[digest] = bases
 
     async def results(self, record: Record) -> Versions | None:
         """Return what a task produced, or None if that is no longer stored."""
@@ -96,8 +96,14 @@ class History:
     async def replaced(self, record: Record) -> Versions:
         """Return those results of a task that took the place of a file it was given."""
         results = await self.results(record) or {}
-        paths = self._replaced.get(record.result_manifest().digest, ())
-        return {path: results[path] for path in paths}
+        bases = self._bases.get(record.result_manifest().digest, {})
+        return {path: results[path] for path in bases if bases[path] != results[path]}
+
+    async def created(self, record: Record) -> list[str]:
+        """Return the paths of those results of a task where it had found no file."""
+        results = await self.results(record) or {}
+        bases = self._bases.get(record.result_manifest().digest, {})
+        return [path for path in results if path not in bases]
 
     async def changes(self, record: Record, index: int) -> list[str] | None:
         """Return the inputs that differ between a task and one part of the reply.
@@ -222,13 +228,13 @@ class History:
                 with suppress(OSError):
                     outline = await self._call.in_thread(originals.outline, digest)
             source = outline or await role.files.find(digest, size, node, is_file)
-            versions, replaced = await self._call.in_thread(_load, source)
+            versions, bases = await self._call.in_thread(_load, source)
             if versions is None:
                 self._lost.add(digest)
             else:
                 known[digest] = versions
-            if replaced and not is_file:
-                self._replaced[digest] = replaced
+            if bases and not is_file:
+                self._bases[digest] = bases
         return known.get(digest)
 
 
@@ -240,21 +246,20 @@ def _local(contents: ContentStore, digest: str) -> str | ManifestOutline | None:
 
 def _load(
     source: bytes | str | ManifestOutline | None,
-) -> tuple[Versions | None, list[str]]:
-    """Return the versions in a manifest, and the paths that had another before."""
+) -> tuple[Versions | None, Versions]:
+    """Return the versions in a manifest, and those that its paths had before."""
     if source is None:
-        return None, []
+        return None, {}
     try:
         if isinstance(source, ManifestOutline) or is_manifest(source):
             entries = read_files(source)
         else:
             entries = list(load_manifest(source).entries.values())
     except (BadManifest, OSError):
-        return None, []
+        return None, {}
     versions = {
         entry.path: ABSENT if entry.kind is Kind.REMOVED else entry.version
         for entry in entries
         if entry.kind is not Kind.DIRECTORY
     }
-    given = (e for e in entries if e.base and e.path in versions)
-    return versions, [e.path for e in given if e.base != versions[e.path]]
+    return versions, {e.path: e.base for e in entries if e.base and e.path in versions}

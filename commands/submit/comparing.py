@@ -1,12 +1,14 @@
 """Whether the earlier tasks of a map had the inputs that its rows have now.
 
 The job's own results do not count as changed inputs, although by now they are here and
-the command may name them, and nor does the map's own log.
+the command may name them. That holds after an edit too, unless a task has replaced a
+file that it was given. Nor does the map's own log count.
 """
 
 from __future__ import annotations
 
 import os
+import re
 from collections import defaultdict, deque
 from hashlib import sha256
 from typing import Collection, Container, Iterable, Iterator, Mapping, Sequence
@@ -35,6 +37,7 @@ MANY_VERSIONS = 8  # of one result, as of a list to which every task appends
 
 _OUTCOME_FIELDS = [o.field for o in TASK_OPTIONS if o.field and o.effect is OUTCOME]
 _NO_WORKSPACE = Workspace()
+_BACKUP = re.compile(r"\.~\d+~\Z")  # as a delivery leaves of an edited result
 
 
 def in_groups(items: Sequence[int]) -> Iterator[Sequence[int]]:
@@ -98,6 +101,7 @@ class InputComparison:
         self._is_expected_of_many: dict[str, bool] = {}
         self._assumed: set[str] = set()
         self._results: set[str] = set()  # of the tasks that match rows
+        self._made: set[str] = set()  # those of them that their first tries created
         self._fetched: dict[str, set[str]] = {}  # by job: files that have changed since
         self._logs: set[str] = set()  # of this map, and of the earlier ones
         self._is_unnamed: dict[str, bool] = {}  # by log
@@ -126,13 +130,16 @@ class InputComparison:
             self.is_final[index] = not (is_away or record.state in UNFINISHED)
             self.labels[index] = record.label
             self._logs.update(logs_in(record.needs))
-            self.outside.note(record)
+            first = self._call.core.queue.records.get(record.root) or record
+            self.outside.note(record, first)
             await self.replaced.note(record, index)
             for path, version in (await self.history.results(record) or {}).items():
                 self._produced.setdefault(path, []).append(version)
             left = await results_of(self.history, record)
             # To these tasks an older one's result is an input: `test -e out || ...`.
             self._results.update(left if index in matched else ())
+            for each in (first, record) if index in matched else ():
+                self._made.update(await self.history.created(each))
             noted.append((record, left))
             await self._call.checkpoint()
         return noted
@@ -262,7 +269,7 @@ class InputComparison:
         """Return a file outside that a task has replaced, if it has changed since."""
         replaced = await self.history.replaced(record) if record.brought else {}
         for path, version in replaced.items():
-            if path[0] == "/" and version != ABSENT:
+            if path[0] == "/" and version != ABSENT and path not in self._made:
                 if not await self.history.is_on_disk(path, version):
                     if not await absent_among(self._call, [path]):
                         return path
@@ -303,6 +310,9 @@ class InputComparison:
         version = self._reply.versions.get(path, ABSENT)
         produced = self._produced.get(path, [])
         if version in produced or version in self._sources:
+            return True
+        is_made = _BACKUP.sub("", path) in self._made
+        if version != ABSENT and is_made and not self._is_value(path):
             return True
         if is_in_place(version):
             sources = () if self._is_stored else self._sources  # It has no hash then.

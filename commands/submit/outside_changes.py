@@ -82,9 +82,9 @@ class OutsideChanges:
         spelling = glob.escape(path)
         return any(spelling in each for each in (self._spellings.shared, *self._by_row))
 
-    def note(self, record: Record) -> None:
-        """Take in an earlier task."""
-        for target, write in record.direct_writes():
+    def note(self, record: Record, first: Record) -> None:
+        """Take in an earlier task, and its first try, which has created its results."""
+        for target, write in (*first.direct_writes(), *record.direct_writes()):
             is_new = write is DirectWrite.CREATED
             if is_new and target.sharing is Sharing.OWN:
                 self.created.add(target.path)

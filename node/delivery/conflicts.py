@@ -5,6 +5,7 @@ the file at home                                  what happens
 equal, and the result is a copy of an input       it stays (copied_inputs.py)
 changed since the task was added                  it stays; the result is NAME.1
 another result of the same job                    the same, except along --after
+an edited result of an earlier try of the task    replaced; kept as NAME.~1~
 the leftover of a task that failed                replaced
 an input or an earlier delivery, and the task     replaced
   succeeded with everything that it named
@@ -66,6 +67,7 @@ class Occupant(NamedTuple):
     is_recent: bool  # its status has changed since the task was added
     delivered: Delivered | None  # the journal's row, if the version is still that
     is_behind_link: bool = False
+    edited: Delivered | None = None  # that row, if the version is another
 
 
 class Action(Enum):
@@ -106,6 +108,8 @@ def decide(
         return conflict
     if is_equal:
         return Action.REFRESH
+    if occupant.edited is not None and occupant.edited.task == origin.task:
+        return Action.BACK_UP  # The task may have been given the file, and not read it.
     provenance = occupant.delivered.provenance if occupant.delivered else None
     if provenance is Provenance.LEFTOVER:
         return Action.REPLACE

@@ -486,9 +486,9 @@ class ResultPlacement:
             version = entry.base  # Its hash could match nothing.
         else:
             version = version_as_sent(full, status, entry.base) if may_match else ""
-        if delivered is not None and delivered.version != version:
-            delivered = None
         is_recent = is_touched_since(status, self._added_ns)
+        if delivered is not None and delivered.version != version:
+            return Occupant(version, is_recent, None, staged.is_behind_link, delivered)
         return Occupant(version, is_recent, delivered, staged.is_behind_link)
 
     # --- acting -----------------------------------------------------------------------
