@@ -51,7 +51,6 @@ from records.ended import Ended, Lack
 from records.features import level_of
 from records.keys import run_order
 from records.needs import Needs
-from records.node_properties import has_little_storage
 from records.record import Record
 from records.ways import Way, disk_of_run
 
@@ -138,14 +137,9 @@ class Sandbox:
             store.eviction,
             self._on_trouble,
         )
-        self._storage_guard = StorageGuard(loop, config.workspaces)
-        self._judge = Judge(
-            loop,
-            executor.killed,
-            self.disks,
-            self._storage_guard,
-            has_little_storage(executor.offer),
-        )
+        temporary = environ.get("TMPDIR") or "/tmp"
+        self._storage_guard = StorageGuard(loop, config.workspaces, temporary)
+        self._judge = Judge(loop, executor.killed, self.disks, self._storage_guard)
         self._finder = loop.thread()
         self._writer = loop.thread()
         os.makedirs(self._folder, 0o700, exist_ok=True)

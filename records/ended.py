@@ -161,7 +161,6 @@ class Ended(NamedTuple):
     untraced: bool | None = None
     covered: bool | None = None
     whole: tuple[str, ...] | None = None
-    nospace: bool | None = None
     wrote: str | None = None
     connected: bool | None = None
     void: Void | None = None  # for verdicts.py, which decides what it means

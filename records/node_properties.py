@@ -38,11 +38,6 @@ def has_durable_storage(offer: AnyOffer) -> bool:
     return not offer.get("diskless")
 
 
-def has_little_storage(offer: AnyOffer) -> bool:
-    """Return whether a task may run out of room there that it would have at home."""
-    return bool(offer["diskless"])
-
-
 def is_expected_back(offer: AnyOffer) -> bool:
     """Return whether it counts as lost once it has ended, rather than as gone."""
     return is_permanent(offer) and has_durable_storage(offer)

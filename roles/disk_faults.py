@@ -33,6 +33,7 @@ class DiskFaults:
         self._needed = needed
         self._faults: dict[NotedDisk, str] = {}  # all that are polled; '' before a look
         self._table: object = None
+        needed.faults = self._faults
         needed.report = lambda away: loop.call_soon(partial(self._on_away, away))
 
     def follow(self) -> None:

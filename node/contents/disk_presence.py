@@ -15,7 +15,7 @@ import errno
 import os
 import time
 from contextlib import closing, suppress
-from typing import Callable, Iterable, Iterator
+from typing import Callable, Iterable, Iterator, Mapping
 
 from node.disk import total_bytes
 from node.kernel import mounts
@@ -236,6 +236,7 @@ class NeededDisks:
     def __init__(self) -> None:
         self.disks: Disks = ()
         self.report: Callable[[DiskAway], object] = lambda away: None
+        self.faults: Mapping[NotedDisk, str] = {}  # those that tasks wait for
         # Each one's latest connection, and until when errors are blamed on that.
         self._connections: dict[NotedDisk, tuple[int, float]] = {}
 

@@ -28,8 +28,7 @@ FETCHED_S = 60.0  # a newer result may still be on its way home, and is not evic
 CROWDING_BYTES = 4 << 20  # less in the store is not what a task lacked
 
 HANGS = "a disk doesn't answer"
-NO_SPACE = os.strerror(errno.ENOSPC)
-FULL = (NO_SPACE, os.strerror(errno.EDQUOT))
+FULL = os.strerror(errno.ENOSPC), os.strerror(errno.EDQUOT)
 
 
 class Inspection(NamedTuple):

@@ -112,6 +112,11 @@ class FinishedRun(NamedTuple):
     # About the free bytes at its end. If it has freed that many, the disk was full.
     now_free: Container[int] = ()
 
+    @property
+    def is_doubtful(self) -> bool:
+        """Whether it has failed or printed to stderr, as it would on a full disk."""
+        return bool(self.errors) or not self.has_succeeded
+
 
 class CollectedRun(NamedTuple):
     """The stored results of a finished run, and what its way has found out about it.
@@ -129,6 +134,7 @@ class CollectedRun(NamedTuple):
     is_covered: bool = False  # see Detail
     whole: tuple[str, ...] | None = None  # see Detail
     wrote: str = ""  # see Detail
+    removed_bytes: int | None = None  # the size of the files that it removes, if any
 
 
 class RunWay(Protocol):

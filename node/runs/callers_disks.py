@@ -23,7 +23,6 @@ from node.contents.disk_presence import (
 )
 from node.futures import Event, spawn
 from node.kernel.mounts import write_out
-from node.running import disks as node_disks
 from node.running.interfaces import (
     CollectedRun,
     FinishedRun,
@@ -145,6 +144,7 @@ class CallersDisks:
             if os.stat(path).st_dev != os.stat(self._files.workspaces).st_dev:
                 self._room[disk] = Extremes(0)
         self._set_aside(0, 1)
+        self._sample()
 
     def _set_aside(self, start: int, stop: int) -> None:
         for key, record in self._runs[start:stop]:
@@ -209,7 +209,7 @@ class CallersDisks:
         for run, each in zip(runs, collected):
             has_failed = bool(each.void) or not (run.has_succeeded and run.is_wanted)
             away = common or (self._absence() if has_failed else None)
-            away = away or self._shortage(run)
+            away = away or self._shortage(run, each)
             judged.append(CollectedRun(void=self._void(run, away)) if away else each)
             is_spoiled = bool(away) or _has_lacked_room(run, each)
             if is_spoiled and not run.record.runs[run.key].is_sealed:
@@ -249,12 +249,28 @@ class CallersDisks:
             return away
         return None
 
-    def _shortage(self, run: FinishedRun) -> DiskAway | None:
-        has_said = any(text in run.errors for text in node_disks.FULL)
+    def _shortage(self, run: FinishedRun, collected: CollectedRun) -> DiskAway | None:
         for disk, room in sorted(self._room.items(), key=lambda each: -each[0].use):
-            if room.ran_out(has_said) and (has_said or disk.use == WRITTEN):
+            if self._has_lacked(run, collected.removed_bytes, disk, room):
                 return DiskAway(disk, WAS_FULL if room.last else FULL)
         return None
+
+    def _has_lacked(
+        self, run: FinishedRun, removed: int | None, disk: NotedDisk, room: Extremes
+    ) -> bool:
+        """Return whether a disk may have refused one of a run's writes.
+
+        One that has been full all along may be an archive that is only read. That
+        matters only to a run that removes files, or if others already wait for room.
+        """
+        if room.has_filled_up or (disk.use == WRITTEN and not room.least):
+            return True
+        if not room.last:
+            is_awaited = self._files.contents.originals.disks.faults.get(disk) == FULL
+            return removed is not None or (is_awaited and run.is_doubtful)
+        # A copy that does not fit may be refused or removed between two samples.
+        has_left_nothing = room.last >= (room.first or 0)
+        return run.is_doubtful and has_left_nothing and room.last < (removed or 0)
 
     def _void(self, run: FinishedRun, away: DiskAway) -> Void:
         text = away.disk.shown(away.fault)

@@ -12,7 +12,7 @@ from typing import Sequence
 
 from node.contents.delivery_notes import LEFT_RUNNING
 from node.loop import Loop
-from node.running.disks import FRESH_S, FULL, NO_SPACE, DiskWatch, describe
+from node.running.disks import FRESH_S, DiskWatch, describe
 from node.running.execution import Execution
 from node.running.interfaces import UNMOUNTED, CollectedRun, FinishedRun
 from node.running.slots import QuickEnd
@@ -39,22 +39,15 @@ class EndingRun(NamedTuple):
 class Judge:
     """Turns the finished runs of one node into Ended messages for the leader.
 
-    `killed` has the runs that are requeued instead of failing, and why. A node with
-    little storage believes a run that says that the disk was full.
+    `killed` has the runs that are requeued instead of failing, and why.
     """
 
     def __init__(
-        self,
-        loop: Loop,
-        killed: dict[str, str],
-        disks: DiskWatch,
-        guard: StorageGuard,
-        has_little_storage: bool,
+        self, loop: Loop, killed: dict[str, str], disks: DiskWatch, guard: StorageGuard
     ) -> None:
         self._killed = killed
         self._disks = disks
         self._guard = guard
-        self._has_little_storage = has_little_storage
         self._output_thread = loop.thread()
         # A thread starts at its first use. Later, tasks may use up all processes.
         self._output_thread.do(bool)
@@ -73,7 +66,8 @@ class Judge:
         if not endings:
             return
         if _is_room_judged(batch.run.record):
-            await self._guard.examine(batch.room, any(map(_says_full, endings)))
+            is_doubtful = any(ending.files.is_doubtful for ending in endings)
+            await self._guard.examine(batch.room, is_doubtful)
             endings = [await self._with_room(batch, ending) for ending in endings]
         ends = []
         for ending, collected in zip(endings, await self._collect(batch, endings)):
@@ -155,21 +149,21 @@ class Judge:
         run, ended, files = ending
         if ended.void or (ended.exit and run.key in self._killed):
             return ending
-        has_said = _says_full(ending)
-        if batch.room.was_full(has_said) or (has_said and self._has_little_storage):
+        if batch.room.was_full(files.is_doubtful):
             void = Void(Lack.ROOM, OUT_OF_ROOM)
         elif await self._was_crowded_out(ending, batch.room):
             void = Void(Lack.ROOM, OUT_OF_ROOM, is_crowded=True)
         else:
             files = files._replace(now_free=batch.room.now_free)
-            return EndingRun(run, ended._replace(nospace=has_said or None), files)
+            return EndingRun(run, ended, files)
         files = files._replace(is_wanted=False, has_lacked_room=True)
         return EndingRun(run, ended._replace(void=void), files)
 
     async def _was_crowded_out(self, ending: EndingRun, room: RoomLog) -> bool:
-        """Return whether a failure deserves one more run, as the store may be why."""
+        """Return whether lost output deserves one more run, as the store may be why."""
         record = ending.run.record
-        if not _has_run_out_of_space(ending) or record.shortages():
+        error = ending.run.capture.error
+        if error is None or error.errno != errno.ENOSPC or record.shortages():
             return False
         return await self._evict_for(record, room)
 
@@ -187,7 +181,7 @@ class Judge:
         return Void(
             Lack.ROOM,
             f"{OUT_OF_ROOM} ({os.strerror(room.refusal or errno.ENOSPC)})",
-            room.bytes_too_few(_says_full(ending)),
+            room.bytes_too_few(ending.files.is_doubtful),
             (has_evicted or room.is_shared) and not record.needs_whole_disk(),
         )
 
@@ -275,20 +269,6 @@ def _is_room_judged(record: Record) -> bool:
     """Return whether a full disk voids a task's runs. Others cannot be undone."""
     submitter = record.needs.submitter
     return record.needs.has_workspace and not (submitter and submitter.is_pool)
-
-
-def _says_full(ending: EndingRun) -> bool:
-    errors = ending.files.errors
-    return any(text in errors for text in FULL) or _has_run_out_of_space(ending)
-
-
-def _has_run_out_of_space(ending: EndingRun) -> bool:
-    """Return whether a run failed on a full disk, by our error or by its command's."""
-    error = ending.run.capture.error
-    ended = ending.ended
-    if error is not None:
-        return error.errno == errno.ENOSPC
-    return ended.exit != 0 and NO_SPACE in ended.cause
 
 
 def _has_cut_work(execution: Execution, record: Record, code: int) -> bool:

@@ -60,6 +60,7 @@ class Changes(NamedTuple):
     gone: list[str]  # the paths that were there before the run, and are not now
     # Unchanged directories that not everyone may read. Results in them need the modes.
     closed: dict[str, Entry]
+    gone_bytes: int = 0  # the size of the files among `gone`
 
 
 class Baseline(NamedTuple):
@@ -135,7 +136,8 @@ class Comparison:
             )
         if changes.gone:
             changes.entries.extend(list(self._other_spellings(changes)))
-        return changes
+        size = sum(self._placed[path].entry.size for path in changes.gone)
+        return changes._replace(gone_bytes=size)
 
     def _other_spellings(self, changes: Changes) -> Iterator[Entry]:
         """Yield the unchanged inputs that may be the same file at home as one removed.

@@ -311,7 +311,15 @@ class RunDirectory:
             self._changes = None
             return CollectedRun(failure=f"its files cannot be kept: {words(error)}")
         small = {result.digest: result.small} if result.small else {}
-        return CollectedRun((result.size, result.digest), result.large, small)
+        left = result.size, result.digest
+        removed = self._removed_bytes(run, changes)
+        return CollectedRun(left, result.large, small, removed_bytes=removed)
+
+    def _removed_bytes(self, run: FinishedRun, changes: Changes) -> int | None:
+        """Return the size of the files that a delivery would remove, if any."""
+        removes = any(entry.kind is Kind.REMOVED for entry in changes.entries)
+        given = run.record.needs.workspace
+        return changes.gone_bytes if removes and given and given.mirror else None
 
     def _freed_bytes(self, changes: Changes) -> int:
         """Return the size of the workspace's inputs that were removed or replaced."""

@@ -13,22 +13,36 @@ from node.running.storage_guard import RoomLog, StorageGuard
 
 
 @pytest.mark.parametrize(
-    "samples_mb, has_said, is_full",
+    "samples_mb, is_doubtful, is_full",
     [
         ((100, 5, 100), False, True),
         ((100, 30, 100), False, False),
         ((100, 30, 100), True, True),
         ((100, 99), True, False),
+        ((1000, 100), True, False),
         ((5, 4), False, False),
         ((5, 0), False, True),
         ((), True, False),
     ],
 )
-def test_the_samples_decide_and_a_message_lowers_the_bar(samples_mb, has_said, is_full):
+def test_the_samples_decide_and_a_doubt_lowers_the_bar(
+    samples_mb, is_doubtful, is_full
+):
     log = RoomLog()
     for free in samples_mb:
         log.bytes.note(free << 20)
-    assert log.was_full(has_said) == is_full
+    assert log.was_full(is_doubtful) == is_full
+
+
+@pytest.mark.parametrize(
+    "samples_mb, is_doubtful, is_full",
+    [((100, 5, 100), False, True), ((0, 0), False, False), ((0, 0), True, True)],
+)
+def test_a_temporary_disk_counts_if_it_fills_up(samples_mb, is_doubtful, is_full):
+    log = RoomLog()
+    for free in samples_mb:
+        log.temporary.note(free << 20)
+    assert log.was_full(is_doubtful) == is_full
 
 
 @pytest.mark.parametrize("number", [errno.EDQUOT, errno.EACCES])
@@ -37,7 +51,7 @@ def test_a_trial_write_finds_a_quota(tmp_path, monkeypatch, number):
         raise OSError(number, os.strerror(number))
 
     async def examine():
-        await StorageGuard(loop, str(tmp_path)).examine(log, has_said=False)
+        await StorageGuard(loop, str(tmp_path), "/tmp").examine(log, is_doubtful=False)
         loop.is_over = True
 
     monkeypatch.setattr(storage_guard, "open", refuse, raising=False)
@@ -50,7 +64,7 @@ def test_a_trial_write_finds_a_quota(tmp_path, monkeypatch, number):
 
 def test_the_trial_write_does_not_follow_a_link(tmp_path):
     (tmp_path / "mine").write_text("mine")
-    guard = StorageGuard(SimpleNamespace(thread=object), str(tmp_path))
+    guard = StorageGuard(SimpleNamespace(thread=object), str(tmp_path), "/tmp")
     os.symlink("mine", guard._trial)
-    guard._examine(RoomLog(), 100)
+    guard._examine(RoomLog(), True)
     assert {p.name: p.read_text() for p in tmp_path.iterdir()} == {"mine": "mine"}

@@ -3,8 +3,7 @@
     with Member(program=checkout("aaea8d9")) as old:
         old.add("echo hi")
 
-A new release is one more row of RELEASES, and is named in the headings of
-compatibility/released_face.txt.
+A new release is one more row of RELEASES.
 """
 
 import atexit

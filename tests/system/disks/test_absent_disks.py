@@ -185,6 +185,38 @@ def test_results_wait_for_room_on_a_second_disk(caller, disk, ending):
     assert files_in(disk.point) == files
 
 
+@in_ways(Way.LOCAL, Way.FULL)
+@pytest.mark.parametrize(
+    "copy, leaving",
+    [
+        ("LANGUAGE=de LC_ALL=C.UTF-8 cp {} ../usb/", 2_500_000),
+        ("tar c {} | tar x -C ../usb", 2_500_000),
+        extra("tar c {} | tar x -C ../usb 2>&-", 0),
+        extra("cp -t ../usb {} 2>&- || { rm ../usb/{}; echo voll >&2; }", 2_500_000),
+    ],
+)
+def test_an_original_stays_while_its_copy_does_not_fit(caller, disk, copy, leaving):
+    data = os.urandom(3_000_000)
+    (caller.folder / "a").write_bytes(data)
+    with filled(disk.point, leaving):
+        caller.check(f"{LATER} --mirror '{copy}; rm {{}}' -- a")
+        if "voll" in copy and caller.way is Way.LOCAL:  # Nothing is left to wait for.
+            assert "was full" in caller.sh(WAIT)[2]
+            assert files_in(caller.folder) == {"a": data}
+            return
+        await_reason(caller, "is full" if caller.way is Way.LOCAL else "No space left")
+        assert files_in(caller.folder) == {"a": data}
+    await_delivery(caller)
+    assert (files_in(disk.point), files_in(caller.folder)) == ({"a": data}, {})
+
+
+@in_ways(Way.LOCAL)
+def test_a_full_disk_may_be_read_by_a_task_that_prints_errors(caller, disk):
+    (disk.point / "a").write_text("kept")
+    with filled(disk.point):
+        assert caller.check("leoronic_run 'cat ../usb/a; echo note >&2'") == "kept"
+
+
 @in_ways(Way.LOCAL)
 @pytest.mark.parametrize("fault", ["kill", extra("pull")])
 def test_a_partial_result_does_not_pass_for_a_finished_one(caller, disk, fault):

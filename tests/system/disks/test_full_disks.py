@@ -69,8 +69,8 @@ def test_among_short_tasks_only_the_one_that_does_not_fit_fails(caller):
     assert sizes == {str(n): 0 if n == 60 else 2 for n in range(1, 81)}
 
 
-@pytest.mark.parametrize("error", ["echo >/dev/full", "echo Disk quota exceeded >&2"])
-def test_the_text_of_the_error_alone_only_keeps_the_originals(caller, error):
-    run = f"leoronic_run --mirror '{error}; sed -i s/old/new/ f; rm g'"
-    out = caller.check(f"echo old >f; echo kept >g; {run}; cat f f.~1~ g")
-    assert out.split() == ["new", "old", "kept"]
+@in_ways(Way.LOCAL)
+def test_the_text_of_an_error_decides_nothing(caller):
+    run = "leoronic_run --mirror 'echo >/dev/full; sed -i s/old/new/ f; rm g'"
+    out = caller.check(f"echo old >f; echo x >g; {run}; cat f; ls")
+    assert out.split() == ["new", "f"]
