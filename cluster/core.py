@@ -107,7 +107,9 @@ class Core(Node):
         self.ghosts = self._clairvoyance.ghosts
         self._unrunnable = UnrunnableTasks(self.scheduler, self.members, self)
         self._halted = HaltedJobs(queue)
-        self.adder = Adder(queue, self.disk, me.writer, me.name, self)
+        self.adder = Adder(
+            queue, self.scheduler.coverage, self.disk, me.writer, me.name, self
+        )
         self._releases = Releases(self.pausing, self.scheduler, self)
         self._races = Races(self.scheduler, self.placement.transfers, self)
         self._awaited: dict[str, float] = {}  # a comrade's id -> until when

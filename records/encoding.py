@@ -41,9 +41,11 @@ from records.needs import (
 )
 from records.noted_disks import parse_accepted
 from records.record import Content, Detail, Home, Label, OutputFile, Phase, Record, Run
+from records.spans import SPANS, Spans
 from records.targets import TARGETS_MAX, DirectWrite
 
 RUNS_MAX = 1000  # of one task; far more than retries and losses can produce
+ALIASES_MAX = 100  # of one task; each is a node that has added it unaware of the others
 GIVEN_UP_BYTES_MAX = 300
 WORDS_CHARS = 500  # of a message in a record; a longer one is cut
 
@@ -75,6 +77,15 @@ def parse_label(value: object) -> Label:
 def parse_home(value: object) -> Home:
     """Parse NODE:DIRECTORY."""
     return Home(parse_path(value))
+
+
+@shared
+def _spans(value: object) -> Spans:
+    return Spans(matching(SPANS)(value))
+
+
+def _aliases(value: object) -> str:
+    return " ".join(sorted(set(many(_key, ALIASES_MAX)(string(value).split()))))
 
 
 def _content(value: object) -> Content:
@@ -188,6 +199,10 @@ FIELDS: dict[str, tuple[str, Parser[object]]] = {  # JSON name -> attribute of R
     "map": ("template", text_to(COMMAND_BYTES_MAX)),
     "to": ("output", _output_file),
     "val": ("value", text_to(COMMAND_BYTES_MAX)),
+    "no": ("serial", _key),
+    "nos": ("aliases", _aliases),
+    "with": ("siblings", _spans),
+    "for": ("awaited", _spans),
     "runs": ("runs", _runs),
 }
 _values_of = attrgetter(*(attribute for attribute, _ in FIELDS.values()))

@@ -7,7 +7,9 @@ A *writer* is the random name that a process draws at each start.
     label      NAME/KEY            a job: its name, and a key that tells jobs apart
 
 A task with a user's own id has a hash in place of the writer, so adding it twice gives
-one record, and N counts how often it has been purged.
+one record, and N counts how often it has been purged. Such keys form no ranges, so the
+task also gets a *serial*, which looks like a generated key. The serial of any other
+task is its key.
 """
 
 from __future__ import annotations

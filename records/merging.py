@@ -9,6 +9,7 @@ may be merged in any order, any number of times:
     setbacks with undelivered                 the greater pair
     lost_attempt, winner, waits               the greater value
     template, output                          the greater value
+    aliases                                   the union, with both serials
     runs                                      joined key by key
 
 Of two copies of a run, a final one wins (RETURNED < ENDED < UNDONE). Otherwise the
@@ -19,13 +20,14 @@ from __future__ import annotations
 
 from operator import attrgetter
 
-from records.encoding import RUNS_MAX
+from records.encoding import ALIASES_MAX, RUNS_MAX
 from records.keys import run_order
 from records.needs import encode_needs
 from records.record import FINAL, Record, Run
 
 _fixed = attrgetter(  # the fields that `birth` reads
-    *"order adder added name label origin home command needs value account".split()
+    *"order adder added name label origin home command needs value account".split(),
+    *"serial siblings awaited".split(),
 )
 
 
@@ -33,13 +35,19 @@ def birth(record: Record) -> tuple[object, ...]:
     """Return all that was fixed when a task was added; the smaller copy is older."""
     names = record.name, record.label, record.origin, record.home, record.command
     added = record.order, record.adder, record.added
-    return (*added, *names, encode_needs(record.needs), record.value, record.account)
+    details = encode_needs(record.needs), record.value, record.account
+    spans = record.siblings, record.awaited is None, record.awaited or ""
+    return (*added, *names, *details, record.serial, *spans)
 
 
 def absorb(one: Record, other: Record) -> Record:
     """Join two copies of a record into the older one, and return that one."""
     is_other_older = _fixed(one) != _fixed(other) and birth(other) < birth(one)
     older, newer = (other, one) if is_other_older else (one, other)
+    serials = set(" ".join([one.aliases, other.aliases]).split())
+    if one.serial != other.serial:
+        serials.update(filter(None, [one.serial, other.serial]))
+    older.aliases = " ".join(sorted(serials)[:ALIASES_MAX])
     older.deleted = older.deleted or newer.deleted
     older.given_up = max(older.given_up, newer.given_up)
     older.upheld = older.upheld or newer.upheld

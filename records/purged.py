@@ -6,6 +6,7 @@ from bisect import bisect_right
 from typing import Iterable, Iterator, Sequence
 
 from records.keys import NUMBER_MAX, split_key, writer_of
+from records.spans import outside, united
 
 
 class Purged:
@@ -27,32 +28,25 @@ class Purged:
 
     def gaps(self, writer: str, some: Iterable[Sequence[int]]) -> list[tuple[int, int]]:
         """Return the parts of some intervals of a writer that are not purged."""
-        known = self.intervals.get(writer, [])
-        gaps = []
-        for low, high in some:
-            place = max(bisect_right(known, [low, NUMBER_MAX]) - 1, 0)
-            while place < len(known) and known[place][0] <= high:
-                start, end = known[place]
-                gaps += [(low, start - 1)] if low < start else []
-                low = max(low, end + 1)
-                place += 1
-            gaps += [(low, high)] if low <= high else []
-        return gaps
+        return outside(self.intervals.get(writer, []), some)
 
     def add(self, writer: str, added: Iterable[Sequence[int]]) -> None:
         """Add intervals of a writer; those that touch become one."""
         before = self.intervals.get(writer, [])
-        whole: list[list[int]] = []
-        for low, high in sorted([*before, *map(list, added)]):
-            if whole and low <= whole[-1][1] + 1:
-                whole[-1] = [whole[-1][0], max(high, whole[-1][1])]
-            else:
-                whole.append([low, high])
+        whole = united([*before, *added])
         if whole != before:
             self.intervals[writer] = whole
             self.changes += 1
             self._changed.pop(writer, None)
             self._changed[writer] = self.changes
+
+    def add_keys(self, keys: Iterable[str]) -> None:
+        """Add single tasks."""
+        covered: dict[str, list[tuple[int, int]]] = {}
+        for number, writer in map(split_key, keys):
+            covered.setdefault(writer, []).append((number, number))
+        for writer, intervals in covered.items():
+            self.add(writer, intervals)
 
     def since(self, change: int) -> Iterator[tuple[int, str]]:
         """Return the number and the writer of each later change, oldest first."""

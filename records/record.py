@@ -12,6 +12,7 @@ from records.compat import NamedTuple, TypedDict
 from records.keys import NUMBER_MAX, run_order
 from records.needs import NO_NEEDS, File, Needs
 from records.noted_disks import Disks
+from records.spans import NO_SPANS, Spans
 from records.submitter import Submitter
 from records.targets import DirectWrite, OutsideTarget
 
@@ -361,6 +362,7 @@ class Record:
         "key order adder added name label origin home command needs value "
         "account deleted given_up upheld brought undelivered lost_attempt winner runs "
         "released cancelled waits template output setbacks accepted "
+        "serial aliases siblings awaited "
         "state digest text same group_shape"
     ).split()
 
@@ -375,8 +377,14 @@ class Record:
         self.label = NO_LABEL
         self.home = NO_HOME
         self.needs = NO_NEEDS
+        self.serial = ""  # of a task with an own id; see keys.py
+        # The list with which it was added to its job, and the tasks that its conditions
+        # wait for (None if it has none, or before format 8); see coverage.py.
+        self.siblings = NO_SPANS
+        self.awaited: Spans | None = None
         # These fields only ever increase, so merging two copies takes the maximum.
         self.deleted = False
+        self.aliases = ""  # all its serials, if several nodes have added it; a union
         self.cancelled = False  # its worker deletes it, unless it has already finished
         self.given_up = ""  # why the leader gave up on it
         self.upheld = False  # its suspect failures count like any others
@@ -420,6 +428,12 @@ class Record:
     def root(self) -> str:
         """The key of the first try."""
         return self.origin or self.key
+
+    @property
+    def serials(self) -> list[str]:
+        """Its serial and its aliases. Before format 8, an own id had none."""
+        first = self.serial if self.name else self.key
+        return f"{first} {self.aliases}".split()
 
     @property
     def owner(self) -> str:

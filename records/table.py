@@ -73,8 +73,8 @@ class Records(Mapping[str, Record]):
     def index_fields(self, key: str) -> Record:
         """Return a live record, or else one with only the fields that indexes use.
 
-        Those are its key, order, state, hash, id, job, first try and home. Unpacking
-        all of it takes ten times as long.
+        Those are its key, order, state, hash, id, serials, job, first try and home.
+        Unpacking all of it takes ten times as long.
         """
         if key in self.live:
             return self.live[key]
@@ -84,6 +84,9 @@ class Records(Mapping[str, Record]):
         record.state = state
         record.digest = hash64(text)
         record.name, record.origin = string_field(text, "id"), string_field(text, "re")
+        if record.name:
+            record.serial = string_field(text, "no")
+            record.aliases = string_field(text, "nos")
         label, home = string_field(text, "label"), string_field(text, "home")
         record.label = parse_label(label) if label else record.label
         record.home = parse_home(home) if home else record.home

@@ -6,19 +6,22 @@ of them. Only then do they join the queue, so a failed write leaves nothing behi
 
 from __future__ import annotations
 
-from typing import Callable, Iterator
+from itertools import count
+from typing import Callable, Collection, Iterator
 
 from cluster.owner import Owner
+from cluster.replication.coverage import KnownTasks
 from cluster.replication.persistence import Persistence
 from records.checks import canonical
 from records.encoding import LazyText, text_of
-from records.keys import split_key
+from records.keys import hash64, split_key
 from records.needs import NEEDS_BYTES_MAX, text_of_needs
 from records.record import NewTask, Record
+from records.spans import NO_SPANS, Spans, include
 from taskqueue import Queue
 
 SLICE = 250  # tasks handled in one turn: a few ms
-ROWS_SLICE = 5000  # rows that are prepared for the disk in one turn
+SERIALS_SLICE = 2000  # tasks that are numbered in one turn
 RECORD_BYTES_MAX = 900000  # in a frame of 1 MiB, which leaves room for its runs
 TEXTS_BYTES = 4 << 20  # of a list's records are encoded only once, and kept meanwhile
 TOO_LONG = "CONDITIONS and names in FILES are too long for one task; split it"
@@ -36,13 +39,23 @@ class Adder:
     """Adds lists of new tasks to one comrade's disk and queue."""
 
     def __init__(
-        self, queue: Queue, disk: Persistence, writer: str, name: str, owner: Owner
+        self,
+        queue: Queue,
+        coverage: KnownTasks,
+        disk: Persistence,
+        writer: str,
+        name: str,
+        owner: Owner,
     ) -> None:
         self.count = 0  # how many keys this process has made (D8)
         self._queue = queue
+        self._coverage = coverage
         self._disk = disk
         self._owner = owner
         self._writer = writer
+        # Serials have a writer of their own, so that generated ids skip no numbers.
+        self._serial_writer = "%016x" % hash64("serials of " + writer)
+        self._serials = 0
         self._name = name
         self._lists: list[Iterator[bool]] = []
         self._reserved: dict[str, str] = {}  # own ids in those lists -> their keys
@@ -61,11 +74,11 @@ class Adder:
         self.hold(job)
         self._lists.append(self._add(tasks, wall, account, on_added))
 
-    def reserve(self, count: int) -> list[str]:
+    def reserve(self, amount: int) -> list[str]:
         """Return unused keys, for tasks that are about to be added."""
         first = self.count + 1
-        self.count += count
-        return ["%d-%s" % (first + n, self._writer) for n in range(count)]
+        self.count += amount
+        return ["%d-%s" % (first + n, self._writer) for n in range(amount)]
 
     def hold(self, job: str) -> None:
         """Note that a job is getting tasks; `job` is its label, or its first key."""
@@ -104,22 +117,18 @@ class Adder:
         keys: list[str] = []
         new: dict[str, Record] = {}
         job_key = "%d-%s" % (self.count + 1, self._writer)
-        size = 0
-        tasks.reverse()
         try:
-            while tasks:
-                record = self._make_record(tasks.pop(), job_key, wall)
+            for task in self._with_keys(tasks):
+                record = self._make_record(task, job_key, wall)
                 record.account = account
                 keys.append(record.key)
                 if record.key not in new and record.key not in self._queue.records:
-                    text = _checked_text(record)
-                    size += len(text)
-                    record.text = text if size < TEXTS_BYTES else ""
                     new[record.key] = record
                     self._reserved[record.name] = record.key
                 if len(keys) % SLICE == 0:
                     yield True
-            yield from self._write(new, size)
+            yield from self._relate(new.values())
+            yield from self._write(new)
         except ValueError as problem:
             then([], False, problem)
         else:
@@ -134,13 +143,46 @@ class Adder:
         for record in new.values():
             self._reserved.pop(record.name, None)
 
-    def _write(self, new: dict[str, Record], size: int) -> Iterator[bool]:
+    def _with_keys(self, tasks: list[NewTask]) -> Iterator[NewTask]:
+        """Use up a list. Its keys form one range, even if others are being added."""
+        numbers = count(self.count + 1)
+        self.count += sum(not (task.name or task.key) for task in tasks)
+        tasks.reverse()
+        while tasks:
+            task = tasks.pop()
+            if not (task.name or task.key):
+                task = task._replace(key=f"{next(numbers)}-{self._writer}")
+            yield task
+
+    def _relate(self, records: Collection[Record]) -> Iterator[bool]:
+        """Write into each record of a list which tasks belong with it and before it."""
+        numbers = count(self._serials + 1)
+        self._serials += sum(bool(record.name) for record in records)
+        ranges: dict[str, list[list[int]]] = {}
+        for done, record in enumerate(records, 1):
+            if record.name:
+                record.serial = f"{next(numbers)}-{self._serial_writer}"
+            number, writer = split_key(record.serial or record.key)
+            include(ranges.setdefault(writer, []), number)
+            if done % SERIALS_SLICE == 0:
+                yield True
+        own = Spans.of((w, low, high) for w in ranges for low, high in ranges[w])
+        for record in records if len(records) > 1 else ():
+            record.siblings = own if record.label else NO_SPANS
+        steps = (record for record in records if record.needs.queue_conditions)
+        yield from self._coverage.note_awaited(steps, own)
+
+    def _write(self, new: dict[str, Record]) -> Iterator[bool]:
         """Write new records in one transaction, or raise ValueError."""
         answers: list[str] = []
         rows: dict[str, LazyText] = {}
+        size = 0
         for key, record in new.items():
+            text = _checked_text(record)
+            size += len(text)
+            record.text = text if size < TEXTS_BYTES else ""
             rows[key] = LazyText(record)
-            if len(rows) % ROWS_SLICE == 0:
+            if len(rows) % SLICE == 0:
                 yield True
         began = self._owner.now
         self._disk.write(rows, answers.append, size)
@@ -165,7 +207,7 @@ class Adder:
                 text = "ID is %s; it belongs to another task; choose another"
                 raise IdConflict(text % task.name)
         else:
-            key = task.key or self.reserve(1)[0]
+            key = task.key
         split_key(key)  # A misbehaving peer may have used up all numbers.
         return self._queue.new(key, task, self._name, wall)
 

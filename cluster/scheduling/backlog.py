@@ -5,7 +5,8 @@ Pure (D6). Every comrade keeps this index, so that any of them can take over as 
 A task is in no group (waiting_groups.py) before its start time, while one of its
 conditions is false, or while no node that is present has one of its large inputs. It is
 placed again when that may have changed. A condition on another task always refers to
-that task's newest try.
+that task's newest try, and is false while this copy of the queue lacks a task that the
+add has noted (coverage.py).
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from cluster.contents.inheritance import Chains
 from cluster.contents.inventory import Inventory
 from cluster.contents.traces import Traces
 from cluster.frames import Holding, Presence
+from cluster.replication.coverage import KnownTasks
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.jobs.findings import Verdicts
 from cluster.scheduling.jobs.job_index import JobIndex
@@ -38,7 +40,7 @@ from cluster.scheduling.waiting_groups import (
 from conditions import Condition, ConditionKind
 from records.folding import FoldedRecord
 from records.keys import hash64
-from records.record import UNFINISHED, Record, Shape, State
+from records.record import UNFINISHED, Label, Record, Shape, State
 from records.submitter import demands_of, lookups_for
 from taskqueue import Queue
 
@@ -79,6 +81,7 @@ class Backlog:
         self.queue = queue
         self.search = search
         self.inventory = inventory
+        self.coverage = KnownTasks(queue)
         self.chains = Chains(queue)
         self.inputs = InputDemand(self.chains, inventory)
         self.disks = DiskDemand()
@@ -95,6 +98,7 @@ class Backlog:
         # What holds tasks back -> the keys of those tasks.
         self.wanted: dict[Condition, set[str]] = {}  # `worker:` conditions
         self._awaited: dict[Condition, set[str]] = {}  # `queue:` conditions
+        self._expected: dict[str, set[str]] = {}  # the serials of tasks yet to arrive
         self.starved: dict[str, set[str]] = {}  # digests that no present node has
         self.searches: dict[Condition, ConditionSearch] = {}
         self._held: set[str] = set()  # the `worker:` conditions that hold somewhere
@@ -110,6 +114,7 @@ class Backlog:
 
     def follow(self, record: Record, old: State | None, new: State | None) -> None:
         """Update the groups after one change of the queue."""
+        self._follow_coverage(record, old, new)
         self.jobs.on_change(record, old, new)
         self.chains.on_change(record, old, new)
         self.inputs.on_change(record, old, new)
@@ -145,6 +150,13 @@ class Backlog:
             self._reopen(ConditionKind.AFTER.of(record.root))
             self._reopen(conditions.IS_FIRST)
 
+    def _follow_coverage(
+        self, record: Record, old: State | None, new: State | None
+    ) -> None:
+        self.coverage.on_change(record, old, new)
+        for serial in record.serials if self._expected else ():
+            self.place_later(self._expected.pop(serial, ()))
+
     def _index_condition(self, condition: Condition, key: str, is_open: bool) -> None:
         index = self.wanted if condition.kind.is_worker else self._awaited
         keys = index.setdefault(condition, set())
@@ -155,6 +167,8 @@ class Backlog:
         if not keys:
             del index[condition]
             self.searches.pop(condition, None)
+        if not self._awaited:
+            self._expected.clear()
 
     def _count_requirements(self, record: Record, step: int) -> None:
         submitter = record.needs.submitter
@@ -227,6 +241,9 @@ class Backlog:
     def place(self, record: Record) -> None:
         """Put a waiting task in its group, or in none while it cannot run anywhere."""
         needs = record.needs
+        missing = self.missing_before(record)
+        if missing:
+            self._expected.setdefault(missing, set()).add(record.key)
         if self.held_s(record) is not None or not self.is_unblocked(record):
             self.groups.move(record, None)
             return
@@ -302,6 +319,8 @@ class Backlog:
         """Return whether a task's condition holds; a `worker:` one, on any worker."""
         if condition.kind.is_worker:
             return condition in self._held
+        if self.missing_before(record):
+            return False
         if condition == conditions.IS_FIRST:
             return bool(self.unfinished) and self.unfinished[0] is record
         search = self.search_of(condition)
@@ -311,6 +330,20 @@ class Backlog:
         other = self.queue.newest(root)
         is_known = other is not None or self.queue.purged.covers(root)
         return is_known and not waits_for(condition, other)
+
+    def missing_before(self, record: Record) -> str:
+        """Return the serial of a task that a step waits for, and that has not arrived.
+
+        A step from before format 8 knows only the first task of each job.
+        """
+        if record.awaited is not None:
+            return self.coverage.missing(record.awaited)
+        for condition in record.needs.conditions:
+            if condition.is_on_job and condition.argument not in self.queue.labels:
+                first = Label(condition.argument).key
+                if not self.queue.purged.covers(first):
+                    return first
+        return ""
 
     def search_of(self, condition: Condition) -> ConditionSearch | None:
         """Return the search for a condition on many tasks; None if it is on one."""

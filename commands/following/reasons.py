@@ -528,6 +528,9 @@ def _condition_check(core: Core, record: Record, condition: Condition) -> Requir
     if scheduler.is_met(condition, record):
         return Requirement(subject, True, "met")
     others = _awaited_by(core, condition, record)
+    if not others and scheduler.missing_before(record):
+        remedy = f"if {record.adder} is off, start it"
+        return Requirement(subject, False, "earlier tasks have yet to arrive", remedy)
     if not others:
         return Requirement(subject, False, "that task is not known here yet")
     first = min(others, key=lambda other: (other.state not in UNSUCCESSFUL, other))

@@ -596,6 +596,9 @@ def may_finish(world):
     there.update(digest for host in hosts for digest in host.files)
 
     def is_stuck(record):
+        schedulers = [process.node.scheduler for process in world.survivors()]
+        if record.awaited and all(each.missing_before(record) for each in schedulers):
+            return world.is_equal()  # Only a lost disk has a task that it waits for.
         wanted = [text for text in record.needs.conditions if text[0] == "w"]
         wanted += [file.digest for file in record.needs.files]
         is_possible = any(record.needs.has_workspace or not h.lease for h in hosts)

@@ -31,15 +31,19 @@ Broken at once, with the name of the rule:
     RACE     a copy joins one run on another machine; all nodes take the same outcome,
              unless a run was lost
     OWNER    a paused node starts nothing, and gives up a task only after RELEASE_S
+    STEP     a task with `queue:` conditions is granted only by a leader that knows the
+             end of each task that they referred to when it was added
     ORDER    a new task is younger than all that its node added; a new term is higher
 """
 
 import json
+import re
 
 from cluster.replication.membership import GONE_EOF_S, GONE_SILENT_S
 from cluster.replication.replication import WINDOW
 from cluster.working import pausing
 from cluster.working.worker import DUPLICATE
+from conditions import ANY_END_WILL_DO, ON_COMMANDS, Condition, ConditionKind
 from net import DEAD_S
 from records.ended import DELETED, HANDED_BACK, OUTRUN, Lack
 from records.keys import run_order, split_key
@@ -112,6 +116,17 @@ def wants_nodes_programs(needs):
     return submitter.programs == NODE or (is_chosen and submitter.programs != MINE)
 
 
+def refers_to(condition, record):
+    """Return whether a new task's `queue:` condition depends on another task."""
+    kind, argument = condition.kind, condition.argument
+    if kind is ConditionKind.IS_FIRST:
+        return record.state not in FINISHED
+    if kind in ON_COMMANDS:
+        ends = FINISHED if kind in ANY_END_WILL_DO else [State.DONE]
+        return record.state not in ends and bool(re.search(argument, record.command))
+    return argument in (record.root, record.label)
+
+
 def rank(run):
     return (run.phase if run.phase >= FINAL else 0, run.inc, run.phase)
 
@@ -138,6 +153,7 @@ class Judge:
         self.granted = {}  # run -> worker, time, the leader's component
         self.said = {}  # run, phase -> detail
         self.youngest, self.terms, self.claims = {}, {}, set()  # by writer
+        self.awaited = {}  # adder, wall time, condition -> keys
         # Promises to users.
         self.asked, self.acks = {}, {}  # by ticket
         self.promised = {what: set() for what in REQUESTS}  # tasks
@@ -285,6 +301,7 @@ class Judge:
             component = frozenset(process.node.members.component)
             self.granted[run] = value.worker, self.world.t, component
             self._on_grant(process, record)
+            self._check_step(process, record)
             self._check_grant_after_voids(process, record, run)
             if value.original:
                 self._check_copy(record, run)
@@ -311,6 +328,29 @@ class Judge:
                 }
             is_same = said == value.detail
             self.check(is_same, "S8", "%s is reported in two ways", run)
+
+    def on_add(self, process, tasks, wall):
+        """Note what the conditions of new tasks refer to, as their comrade knows it."""
+        texts = {text for task in tasks for text in task.needs.conditions}
+        for condition in [Condition(t) for t in sorted(texts) if t.startswith("queue")]:
+            records = process.node.queue.records.values()
+            keys = [record.key for record in records if refers_to(condition, record)]
+            self.awaited.setdefault((process.host.name, wall, condition), keys)
+
+    def _check_step(self, process, step):
+        queue = process.node.queue
+        for condition in step.needs.queue_conditions:
+            is_strict = condition.kind in (ConditionKind.AFTER, ConditionKind.ALL_OK)
+            for key in self.awaited.get((step.adder, step.added, condition), ()):
+                other = queue.records.get(key)
+                if other is None:
+                    is_over = covers(process, key)
+                elif is_strict:
+                    is_over = queue.newest(other.root).state is State.DONE
+                else:
+                    is_over = other.state in FINISHED
+                is_over = is_over or other is not None and other.root == step.root
+                self.check(is_over, "STEP", "%s starts before %s", step.key, key)
 
     def _on_grant(self, process, record):
         for other in self.world.comrades():

@@ -14,6 +14,7 @@ from cluster.contents.inheritance import Chains
 from cluster.core import Core
 from cluster.ghostcore import GhostCore
 from cluster.replication import membership, persistence, replication
+from cluster.replication.coverage import KnownTasks
 from cluster.replication.membership import Membership
 from cluster.replication.persistence import Persistence
 from cluster.replication.replication import Replication
@@ -37,6 +38,7 @@ from tests.sim import test_direct_runs as direct
 from tests.sim import test_ghost_histories as ghosts
 from tests.sim import test_histories as histories
 from tests.sim import test_racing as racing
+from tests.sim import test_steps as steps
 from tests.sim import test_stored_tasks as stored
 from tests.sim import test_unalike_machines as unalike
 from tests.sim import test_ways as ways
@@ -537,4 +539,11 @@ rule(
     "a borrowed node gets no view",
     (Scheduler, "_terms", always({"way": "full", "caller": "a"})),
     ways.test_a_borrowed_node_gets_no_view_and_a_miss_sends_the_task_home,
+)
+rule(
+    "a step waits for the tasks that its leader lacks",
+    (KnownTasks, "missing", always("")),
+    steps.test_a_step_that_overtakes_its_tasks_waits_for_them,
+    "queue:after JOB",
+    "",
 )

@@ -332,6 +332,7 @@ class World:
         for file in dict.fromkeys(file for task in tasks for file in task.needs.files):
             process.store(file.digest, file.size)
         wall = process.host.wall()
+        self.judge.on_add(process, tasks, wall)
         process.tell(process.node.add, self.tickets, list(tasks), wall, wait_for_files)
         return self.tickets
 

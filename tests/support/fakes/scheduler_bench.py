@@ -7,6 +7,7 @@ from cluster.frames import Ballot
 from cluster.scheduling.scheduler import Scheduler
 from records.needs import Needs
 from records.record import NewTask, Phase
+from records.spans import NO_SPANS
 from taskqueue import Queue
 from tests.support.samples.sample_members import facts
 
@@ -45,6 +46,7 @@ class Bench:
             f"{self.n}-{RETRY_WRITER if first else W}", task, "me", 0.0
         )
         record.account = owner
+        record.awaited = NO_SPANS if texts else None  # This copy has every task.
         self.queue.join(record)
         return record
 
