@@ -39,7 +39,7 @@ async def _serve(role: Role, stream: Stream, job: str) -> None:
         versions_in_place,
     )
     from commands.port import remote_work
-    from commands.submit import unknown_program
+    from commands.submit import unknown_program, values
 
     functions = [
         seven_field_files.store_files,
@@ -56,6 +56,7 @@ async def _serve(role: Role, stream: Stream, job: str) -> None:
         job_disks.examine_disks,
         job_disks.is_former_source,
         unknown_program.is_file,
+        values.first_existing,
         versions_in_place.absent_paths,
         versions_in_place.first_changed,
         versions_in_place.have_versions,

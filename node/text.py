@@ -1,21 +1,18 @@
 """Read text as people save it: any common encoding or line end.
 
 Task files, value lists, CSV tables, sizes, settings and the cookie all pass through
-here. The functions do no I/O. Clean UTF-8 keeps its meaning; a guess is reported
-through `warn`, and unreadable input raises `TextError` with the cause and the fix.
+here. The functions do no I/O. Clean UTF-8 keeps its meaning, and unreadable input
+raises `TextError` with the cause and the fix. `decode` reports a guess through `warn`;
+the values and tables of a map are never guessed at.
 
 The decoder itself is in the Python package, which needs it for .leoronicignore.
 """
 
 from __future__ import annotations
 
-from leoronic.shared.decoding import (
-    BYTE_ORDER_MARKS,
-    FORMATS,
-    ignore_warning,
-    wide_encoding,
-    without_marks,
-)
+import re
+
+from leoronic.shared.decoding import BYTE_ORDER_MARKS, FORMATS, wide_encoding
 from leoronic.shared.decoding import SAMPLE_BYTES as SAMPLE_BYTES
 from leoronic.shared.decoding import TextError as TextError
 from leoronic.shared.decoding import Warn as Warn
@@ -23,6 +20,10 @@ from leoronic.shared.decoding import decode as decode
 from leoronic.shared.decoding import split_lines as split_lines
 
 COLOUR_CODE = "\x1b["
+KEEPING_RETURNS = "To keep them, add -0 to the map and pipe it through: tr '\\n' '\\0'"
+ABOUT_RETURNS = (
+    f"To drop the carriage returns, pipe it through: tr -d '\\r'. {KEEPING_RETURNS}"
+)
 
 INVISIBLE = dict.fromkeys("\ufeff\u200b\u200e\u200f\u2060\u00ad", "")
 SPACES = dict.fromkeys("\u00a0\u2002\u2003\u2007\u2009\u202f\u3000", " ")
@@ -74,28 +75,67 @@ def parse_bool(text: str) -> bool:
 # --- lists of values ------------------------------------------------------------------
 
 
-def read_values(
-    data: bytes, nul: bool = False, warn: Warn = ignore_warning
-) -> list[str]:
+def decode_exactly(data: bytes) -> str:
+    """Like `decode`, but refuse a text whose encoding would have to be guessed."""
+    guesses: list[str] = []
+    text = decode(data, guesses.append)
+    if guesses:
+        valid = re.split(
+            "[\udc80-\udcff]", data.decode("utf-8", "surrogateescape"), maxsplit=1
+        )
+        line = valid[0].count("\n") + 1
+        raise TextError(
+            f"is not UTF-8 in line {line}. Save it as UTF-8, or give the map its "
+            "encoding, as in: --encoding cp1252"
+        )
+    return text
+
+
+def read_values(data: bytes, nul: bool = False) -> list[str]:
     """Read one value a line, skipping blank lines; `nul` means that NUL ends a value.
 
     The output of `find -print0` is recognized even without `nul`. Values may be file
-    names, so their characters are never straightened or trimmed.
+    names, so they keep their bytes, and a carriage return too. The exception is a list
+    from Windows, which has a byte order mark or CRLF after every line.
     """
+    raw = data.decode("utf-8", "surrogateescape")
     if nul or _is_nul_separated(data):
-        values = data.decode("utf-8", "surrogateescape").split("\0")
+        values = raw.split("\0")
         if not nul:
             return [value for value in values if value]
         return values if values[-1] else values[:-1]
-    lines = split_lines(_decode_values(data, warn))
-    values = [line for line in lines if plain(line)]
-    padded = [value for value in values if value != value.rstrip()]
-    if padded:
-        others = f" (so do {len(padded) - 1} more)" if padded[1:] else ""
-        warn(f'the value "{padded[0]}" ends with a blank{others}; it was kept')
-    if any(COLOUR_CODE in value for value in values):
-        warn("some values contain colour codes, which were kept; try --color=never")
-    return values
+    is_marked = raw.startswith("\ufeff") or bool(wide_encoding(data))
+    text = decode_exactly(data) if is_marked else raw
+    if _has_windows_ends(text):
+        text = re.sub(r"\r(?=\n|\Z)", "", decode_exactly(data))
+    elif not is_marked:
+        decode(data[:SAMPLE_BYTES])  # This refuses a spreadsheet or an archive.
+    return [line for line in text.split("\n") if plain(line)]
+
+
+def _has_windows_ends(text: str) -> bool:
+    """Return whether all lines end in CRLF; refuse line ends that are unclear."""
+    if "\r" not in text:
+        return False
+    *ended, last = text.split("\n")
+    lines = list(filter(None, ended))
+    count = sum(line.endswith("\r") for line in lines)
+    if len(lines) + bool(last) == 1 and "\r" in "".join(lines)[:-1] + last:
+        raise TextError(
+            "is one line with carriage returns. If they separate the values, pipe it "
+            f"through: tr '\\r' '\\n'. {KEEPING_RETURNS}"
+        )
+    is_every_line = 0 < count == len(lines)
+    if "\r\r\n" in text if is_every_line else 2 * count > len(lines) + bool(last):
+        number = next(
+            number
+            for number, line in enumerate(ended, 1)
+            if line and (line.endswith("\r\r") or not line.endswith("\r"))
+        )
+        raise TextError(
+            f"has Windows line ends, but another end in line {number}. {ABOUT_RETURNS}"
+        )
+    return is_every_line
 
 
 def _is_nul_separated(data: bytes) -> bool:
@@ -107,15 +147,3 @@ def _is_nul_separated(data: bytes) -> bool:
     encoding = wide_encoding(data)
     sample = data[:SAMPLE_BYTES].decode(encoding, "replace") if encoding else ""
     return "\n" not in sample and "\r" not in sample
-
-
-def _decode_values(data: bytes, warn: Warn) -> str:
-    guesses: list[str] = []
-    text = decode(data, guesses.append)
-    if guesses and b"\r" not in data:
-        # Probably from `ls` or `find`, where a name must keep its exact bytes.
-        warn("some values are not UTF-8; their bytes were passed on unchanged")
-        return without_marks(data.decode("utf-8", "surrogateescape"))
-    for guess in guesses:
-        warn(guess)
-    return text

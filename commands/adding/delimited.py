@@ -20,12 +20,12 @@ ERROR_VALUE = re.compile(r"#(?:N/[AD]|NV|[¡¿]?[A-Z][A-Z/0]+[!?]|#{3,})")
 _HINT = re.compile(r'"?sep=(.)"?', re.IGNORECASE)
 
 
-def read_lines(data: bytes, warn: text.Warn) -> tuple[list[str], str]:
+def read_lines(content: str) -> tuple[list[str], str]:
     """Return the lines of a file, and the separator that its first line declares.
 
-    That line and the fence of a Markdown block become blank. Raises TextError.
+    That line and the fence of a Markdown block become blank.
     """
-    lines = text.split_lines(text.decode(data, warn))
+    lines = text.split_lines(content)
     if lines[1:] and lines[0].startswith("```") and lines[-1].strip() == "```":
         lines[0] = lines[-1] = ""
     hint = _HINT.fullmatch(lines[0]) if lines else None

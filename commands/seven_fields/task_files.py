@@ -43,7 +43,7 @@ _ROW = re.compile(r"""(?:"[^"]*"|[^\t;]*?)([\t;,]) *"?\d+(?:\.0+)?"? *\1""")
 def read_list(data: bytes, warn: text.Warn) -> Iterator[tuple[int, list[str]]]:
     """Yield the line number and the words of each task."""
     try:
-        lines, _ = delimited.read_lines(data, warn)
+        lines, _ = delimited.read_lines(text.decode(data, warn))
     except text.TextError as error:
         raise UsageError(f"the list of tasks {error}") from None
     start = _first_task_line(lines, warn)

@@ -25,7 +25,7 @@ from commands.adding.delimited import (
     repeats_header,
 )
 from commands.port.wording import counted, listed, quoted
-from node.text import COLOUR_CODE, SAMPLE_BYTES, TextError, Warn, plain
+from node.text import COLOUR_CODE, SAMPLE_BYTES, TextError, Warn, decode_exactly, plain
 from records.compat import NamedTuple
 
 SAMPLE_ROWS = 200  # enough to recognize a separator, and to pass any title
@@ -83,7 +83,7 @@ class _Row(NamedTuple):
 
 def read_table(data: bytes, wanted: TableSpec, warn: Warn) -> CsvTable:
     """Read a table, without its blank rows and its title. Raises TextError."""
-    lines, declared = read_lines(data, warn)
+    lines, declared = read_lines(decode_exactly(data))
     separator = wanted.separator or declared or _find_separator(lines, wanted)
     rows = _parse(lines, separator)
     if not rows:

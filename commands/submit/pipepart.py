@@ -22,6 +22,7 @@ _EXCLUDED = {
     "-a": "Write: --pipepart FILE 'COMMAND'",
     "-I": "Standard input is the piece",
     "--separator": "Pieces are cut between lines",
+    "--encoding": "Pieces keep their bytes",
     "-0": "Pieces are cut between lines",
     "-i": "Standard input is the piece",
     "-n": "Standard input is the piece",

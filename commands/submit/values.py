@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 from functools import partial, reduce
@@ -20,7 +21,7 @@ from commands.bash.placeholders import (
     Template,
     join_words,
 )
-from commands.port import other_tools
+from commands.port import other_tools, remote_work
 from commands.port.call import Call
 from commands.port.caller import CallerUnable
 from commands.port.errors import UsageError, invalid_argument
@@ -35,6 +36,7 @@ LIST_MARKS = (":::", ":::+", "::::", "::::+")
 TABLE_OPTIONS = ("--separator", "--header", "--no-header")
 PIECE_OPTIONS = ("--block", "--record-lines", "--record-start", "--header-lines")
 POSITIONS_MAX = 99  # {1}, {2} and so on, with --max-args
+PROBED_MAX = 100  # values that are looked up on the disk, to settle their line ends
 VALUE_CHARS_MAX = 4096  # of a value as the record keeps it; no path is longer
 _POSITION = re.compile(r"(?<![$\\])\{([1-9][0-9]?)[./]{0,2}\}")
 _IN_WORKSPACE = re.compile(r"(?:^|/)\.leoronic-[0-9a-f]{12}(?:/|$)")
@@ -240,10 +242,12 @@ async def _one_list(
             )
         return list(rest[1:]), []
     if "-a" in options:
-        values, digest = await _from_file(call, options.get("-a"), "-0" in options)
+        values, digest = await _from_file(call, options.get("-a"), options)
     else:
         _check_stdin_is_meant(options)
-        values, digest = await from_stdin(call, "-0" in options)
+        values, digest = await from_stdin(
+            call, "-0" in options, options.get("--encoding")
+        )
     is_one_line = len(values) == 1 and "-0" not in options
     if "--max-args" in options and is_one_line and " " in values[0]:
         call.err(
@@ -297,34 +301,72 @@ def _check_stdin_is_meant(options: Options) -> None:
         )
 
 
-async def from_stdin(call: Call, uses_nul: bool = False) -> tuple[list[str], str]:
+async def from_stdin(
+    call: Call, uses_nul: bool = False, encoding: str = ""
+) -> tuple[list[str], str]:
     """Return the values on the caller's standard input, and the input's digest."""
     if not call.caller.can_ask:
         raise call.usage_error("there are no values")
     if call.caller.is_terminal(0):
         call.err("type one value on each line; Ctrl-D ends them")
     data = await call.caller.stdin().read_all(VALUES_BYTES_MAX)
-    return await _decode(
-        call,
-        "standard input",
-        data,
-        lambda warn: text.read_values(data, uses_nul, warn),
-    )
+    return await _read_list(call, "standard input", data, uses_nul, encoding)
+
+
+async def _read_list(
+    call: Call, source: str, data: bytes, uses_nul: bool, encoding: str
+) -> tuple[list[str], str]:
+    read = partial(text.read_values, nul=uses_nul)
+    values, digest = await _decode(call, source, data, encoding, read)
+    first = values[:PROBED_MAX]
+    if b"\r\n" in data and not uses_nul and not any("\r" in each for each in values):
+        # Every line of `find -name 'Icon?'` on a disk from a Mac ends in CRLF too.
+        name = await _first_existing(call, [value + "\r" for value in first])
+        if name:
+            raise UsageError(
+                f"{source} has Windows line ends, but the name {quoted(name)} exists "
+                f"too. {text.ABOUT_RETURNS}"
+            )
+    return values, digest
+
+
+async def _first_existing(call: Call, names: Row) -> str:
+    request = [call.cwd, names]
+    return str(await remote_work.run_on(call, call.ghost, first_existing, request))
+
+
+def first_existing(
+    site: remote_work.WorkSite, request: remote_work.Json
+) -> remote_work.Json:
+    """A remote function: return the first of some names that exists, or ''."""
+    directory, names = request
+    found = (name for name in names if os.path.lexists(os.path.join(directory, name)))
+    return next(found, "")
 
 
 async def _decode(
-    call: Call, source: str, data: bytes, read: Callable[[text.Warn], T]
+    call: Call, source: str, data: bytes, encoding: str, read: Callable[[bytes], T]
 ) -> tuple[T, str]:
     """Run a reader in a thread; return its result and the digest of its input."""
     check_line_count(data, source)
-    warnings: list[str] = []
     try:
-        result = await call.in_thread(read, warnings.append)
+        result = await call.in_thread(lambda: read(_as_utf8(data, encoding)))
     except text.TextError as error:
         raise UsageError(f"{source} {error}") from None
-    for warning in warnings:
-        call.err(f"{source}: {warning}")
     return result, sha256(data).hexdigest()
+
+
+def _as_utf8(data: bytes, encoding: str) -> bytes:
+    try:
+        return data.decode(encoding).encode() if encoding else data
+    except LookupError:
+        raise invalid_argument(
+            "--encoding", encoding, "Write cp1252 or utf-16"
+        ) from None
+    except UnicodeError:
+        raise text.TextError(
+            f"is not in {quoted(encoding)}. Correct --encoding"
+        ) from None
 
 
 async def _from_lists(call: Call, options: Options, words: Row, rest: Row) -> Values:
@@ -337,7 +379,7 @@ async def _from_lists(call: Call, options: Options, words: Row, rest: Row) -> Va
         items = rest[start + 1 : end]
         lists = [items]
         if mark.startswith("::::"):
-            read = [await _from_file(call, path, "-0" in options) for path in items]
+            read = [await _from_file(call, path, options) for path in items]
             lists = [values for values, _ in read]
             sources += [digest for _, digest in read]
         if not items or not all(lists):
@@ -354,7 +396,7 @@ async def _from_lists(call: Call, options: Options, words: Row, rest: Row) -> Va
     )
 
 
-async def _from_file(call: Call, path: str, uses_nul: bool) -> tuple[list[str], str]:
+async def _from_file(call: Call, path: str, options: Options) -> tuple[list[str], str]:
     try:
         data = await _read_file(call, path)
     except CallerUnable as error:
@@ -362,9 +404,8 @@ async def _from_file(call: Call, path: str, uses_nul: bool) -> tuple[list[str], 
         if array is None:
             raise
         raise CallerUnable(f"{error}. For an array, {array.advice_for()}") from None
-    return await _decode(
-        call, quoted(path), data, lambda warn: text.read_values(data, uses_nul, warn)
-    )
+    encoding = options.get("--encoding")
+    return await _read_list(call, quoted(path), data, "-0" in options, encoding)
 
 
 async def _read_file(call: Call, path: str) -> bytes:
@@ -392,9 +433,12 @@ async def _from_table(call: Call, options: Options, words: Row) -> Values:
     keys = {key for word in words for key in KEYED.findall(word)}
     wanted = csv_table.TableSpec(keys, _separator(options), _has_header(options))
     data = await _read_file(call, path)
-    read, digest = await _decode(
-        call, quoted(path), data, lambda warn: csv_table.read_table(data, wanted, warn)
-    )
+    notes: list[str] = []
+    read_table = partial(csv_table.read_table, wanted=wanted, warn=notes.append)
+    encoding = options.get("--encoding")
+    read, digest = await _decode(call, quoted(path), data, encoding, read_table)
+    for note in notes:
+        call.err(f"{quoted(path)}: {note}")
     names = unusual_names(" ".join(words), read.columns) if read.has_header else {}
     fields = Fields(len(read.columns), {**names, **read.names})
     command = await _checked_command(call, words, fields, read.columns)

@@ -19,7 +19,7 @@ def test_every_encoding_and_line_ending_yields_the_same_lines(encoding, end):
     for last in (end, ""):
         data, warnings = (end.join(LINES) + last).encode(encoding), []
         assert text.split_lines(text.decode(data, warnings.append)) == LINES
-        assert text.read_values(data, warn=warnings.append) == LINES
+        assert end == "\r" or text.read_values(data) == LINES
         assert warnings == []
 
 
@@ -60,16 +60,40 @@ def test_values_may_end_with_nul():
     assert text.read_values(b"") == text.read_values(b"", nul=True) == []
 
 
-def test_blank_lines_are_skipped_and_trailing_blanks_are_reported():
-    warnings = []
-    data = "\na \n \t\n\u00a0\n b\n".encode()
-    assert text.read_values(data, warn=warnings.append) == ["a ", " b"]
-    assert warnings == ['the value "a " ends with a blank; it was kept']
+@pytest.mark.parametrize(
+    "data, values",
+    [
+        (b"a\nIcon\r\n", ["a", "Icon\r"]),
+        (b"Icon\r\nIcon\nb", ["Icon\r", "Icon", "b"]),
+        (b"a\nIcon\r", ["a", "Icon\r"]),
+        (b"a\rb\nc\r\r\nd\n", ["a\rb", "c\r\r", "d"]),
+        (b"caf\xe9\nIcon\r\n", ["caf\udce9", "Icon\r"]),
+        (b"a\n\xef\xbb\xbfb\nc\x1a", ["a", "\ufeffb", "c\x1a"]),
+        (b"\na \n \t\n b\n\x1b[32mc\n", ["a ", " b", "\x1b[32mc"]),
+        (b"a\r\n\r\nb\rc\r\n\n", ["a", "b\rc"]),
+        (b"a\r\nb\r", ["a", "b"]),
+        (b"a\r\n", ["a"]),
+    ],
+)
+def test_values_keep_their_bytes_unless_every_line_ends_in_crlf(data, values):
+    assert text.read_values(data) == values
 
 
-def test_file_names_keep_their_bytes_unless_the_list_is_from_windows():
-    assert text.read_values(b"caf\xe9\n") == ["caf\udce9"]
-    assert text.read_values(b"caf\xe9\r\n") == ["café"]
+@pytest.mark.parametrize(
+    "data, cause",
+    [
+        (b"a\rb\r", "one line with carriage returns"),
+        (b"a\rb\n", "one line with carriage returns"),
+        (b"Icon\r", "one line with carriage returns"),
+        (b"a\r\nb\r\nc\n", "another end in line 3"),
+        (b"a\r\r\nb\r\r\n", "another end in line 1"),
+        (b"a\r\ncaf\xe9\r\n", "not UTF-8 in line 2.*--encoding"),
+        (b"%PDF-1.4\n", "PDF"),
+    ],
+)
+def test_an_unclear_list_is_refused_with_the_cause(data, cause):
+    with pytest.raises(text.TextError, match=cause):
+        text.read_values(data)
 
 
 def test_pasted_words_are_cleaned():
@@ -81,14 +105,6 @@ def test_pasted_words_are_cleaned():
     assert not any(map(text.parse_bool, ["False", "NO", "off", "0"]))
     with pytest.raises(ValueError, match="maybe"):
         text.parse_bool("maybe")
-
-
-def test_colour_codes_are_kept_and_reported():
-    warnings = []
-    assert text.read_values(b"\x1b[32ma\x1b[0m\n", warn=warnings.append) == [
-        "\x1b[32ma\x1b[0m"
-    ]
-    assert len(warnings) == 1 and "colour codes" in warnings[0]
 
 
 def tasks_of(content):

@@ -301,6 +301,10 @@ TASK_OPTIONS = (
         ("map",), OTHER, V1_2, also="--null",
     ),
     TaskOption(
+        "--encoding NAME", "the encoding of a list or table that is not UTF-8",
+        ("map",), OTHER, V2_0,
+    ),
+    TaskOption(
         "--resume", "skip what succeeded with the same command and inputs",
         ("map",), OTHER, V1_2,
     ),
