@@ -30,7 +30,7 @@ class Options:
 
     def __init__(self, call: Call, verb: str) -> None:
         self.verb = verb
-        args = with_max_args(call.args, call.err) if verb == "map" else call.args
+        args = with_max_args(call.args) if verb == "map" else call.args
         advice = advice_on_options(verb, args)
         for message in advice[:-1]:
             call.err(message)

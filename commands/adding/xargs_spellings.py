@@ -17,7 +17,7 @@ COUNT = re.compile("[1-9][0-9]*")
 RELATIVE = re.compile(r"([0-9]{1,5})%|[+-][0-9]{1,5}")  # to the number of cores
 
 
-def with_max_args(args: Sequence[str], warn: Callable[[str], None]) -> list[str]:
+def with_max_args(args: Sequence[str]) -> list[str]:
     """Return a map's arguments with -N in place of each -n that has a count."""
     words = list(args)
     index = 0
@@ -34,8 +34,10 @@ def with_max_args(args: Sequence[str], warn: Callable[[str], None]) -> list[str]
             words[index] = word = f"{before}N{after}"
             flags = before
         elif n and len(before) < len(flags) and after == "0":
-            words[index] = word = flags = f"{before}0n"  # Versions before 1.5 ran it.
-            warn("-n0 is -n and -0. To ignore the value, write 'COMMAND # {}'")
+            raise UsageError(
+                "-n0 is not supported. To ignore the value, write 'COMMAND # {}'; "
+                "for values that end with NUL, write -0"
+            )
         index += 2 if len(word) == len(flags) + 1 else 1
     return words
 

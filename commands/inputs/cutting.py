@@ -69,6 +69,13 @@ def usual_block(file_bytes: int) -> int:
     return min(max(file_bytes // USUAL_COUNT, BLOCK_BYTES_MIN), BLOCK_BYTES_MAX)
 
 
+def _for_sequences(form: SequenceFormat, rules: CutRules) -> CutRules:
+    """Return rules that keep the records of a format whole."""
+    if form is FASTQ:
+        return rules._replace(record_lines=form.lines)
+    return rules._replace(record_start=">")
+
+
 class Cutter:
     """Cuts the first `size` bytes of an open file, which the user calls `name`."""
 
@@ -96,6 +103,8 @@ class Cutter:
         self._is_wrapped = bool(
             self._sequences and self._sequences.is_wrapped(self._sample)
         )
+        if self._sequences and rules == CutRules(rules.block_bytes):
+            self.rules = rules = _for_sequences(self._sequences, rules)
         self._has_cut_a_record = False
         self._has_records = bool(rules.record_start) or rules.record_lines > 1
         self._is_table = not (
@@ -121,6 +130,13 @@ class Cutter:
             )
         if self._sample and not self._size:
             return f"the size of {name} is unknown. Copy it to an ordinary file first"
+        is_guessed = self.rules.has_header and not self._header_lines
+        if is_guessed and not header_mark(self._sample):
+            if header_of(self._shape).is_unclear:
+                return (
+                    f"it is unclear where the header of {name} ends. In place of "
+                    "--header, say how many lines it has: --header-lines N"
+                )
         return ""
 
     def pieces(self) -> Iterator[tuple[int, int]]:
@@ -143,22 +159,16 @@ class Cutter:
     def _skip_header(self) -> None:
         name = quoted(self._name)
         mark = header_mark(self._sample)
-        header = header_of(self._shape)
         if mark:
             self._skip_line()
             while self._file.peek(1)[:1] == mark:
                 self._skip_line()
         else:
-            self._skip_lines(header.lines)
-        lines = f"{self._lines:,} lines" if self._lines > 1 else "line"
-        if header.is_unclear and not mark:
+            self._skip_lines(header_of(self._shape).lines)
+        if self._lines > 1:
             self._notes.append(
-                f"it is unclear where the header of {name} ends, so every piece begins "
-                f"with only its first {lines}. To repeat N lines, add: --header-lines N"
-            )
-        elif self._lines > 1:
-            self._notes.append(
-                f"every piece begins with the first {lines} of {name}, its header"
+                f"every piece begins with the first {self._lines:,} lines of {name}, "
+                "its header"
             )
 
     def _stop_of(self, start: int) -> int:
@@ -255,37 +265,35 @@ class Cutter:
         self._file.seek(-len(found), os.SEEK_CUR)
         return found == start
 
-    def messages(self) -> list[str]:
-        """After `pieces`: return what the user should know about them."""
-        return list(filter(None, [*self._notes, self._warning()]))
-
-    def _warning(self) -> str:
-        """Return a sign that the rules do not suit the file, or ''."""
+    def misfit(self) -> str:
+        """After `pieces`: return why the rules do not suit the file, or ''."""
         name = quoted(self._name)
         rules, form = self.rules, self._sequences
         if form and self._has_cut_a_record:
             return (
-                f"a piece of {name} does not begin with a whole {form.name} record. "
+                f"a piece of {name} would not begin with a whole {form.name} record. "
                 f"Check that the file is intact, and cut it with: {form.option}"
             )
-        if form and self._is_wrapped and rules.record_lines == form.lines:
+        left = self._lines % rules.record_lines
+        if left and not (
+            form and self._is_wrapped and rules.record_lines == form.lines
+        ):
             return (
-                f"{name} is wrapped {form.name}, with records of over {form.lines} "
-                "lines. It is cut between whole records"
+                f"the last record of {name} has only {left} of {rules.record_lines} "
+                "lines. Check that the file is intact. For pieces of N lines, write -N"
             )
-        if self._lines % rules.record_lines:
-            return (
-                f"the last record of {name} has only {self._lines % rules.record_lines}"
-                f" of {rules.record_lines} lines"
-            )
-        is_large = self._size > 2 * self._block_bytes + BLOCK_BYTES_MIN
-        if self._count == 1 and is_large and not rules.records:
-            start = rules.record_start
-            sign = f" that begins with {start}" if start else ""
-            return f"{name} stays one piece, since it has no further line{sign}"
         if self._count <= 1 or self._has_records or not form:
             return ""
         if form is FASTQ and not self._is_wrapped and not (rules.records or 1) % 4:
             return ""
-        remedy = f"To keep its records whole, add: {form.option}"
-        return f"{name} looks like {form.name}. {remedy}"
+        return f"{name} is {form.name}. To keep its records whole, add: {form.option}"
+
+    def messages(self) -> list[str]:
+        """After `pieces`: return what the user should know about them."""
+        is_large = self._size > 2 * self._block_bytes + BLOCK_BYTES_MIN
+        if self._count != 1 or not is_large or self.rules.records:
+            return self._notes
+        start = self.rules.record_start
+        sign = f" that begins with {start}" if start else ""
+        cause = f"since it has no further line{sign}"
+        return [*self._notes, f"{quoted(self._name)} stays one piece, {cause}"]

@@ -128,3 +128,5 @@ def _cut(
         if time.monotonic() >= due:
             due = time.monotonic() + PROGRESS_S
             yield f"finding the records: {amount(stop)} of {amount(whole.added.size)}"
+    if cutter.misfit():
+        raise UsageError(cutter.misfit())

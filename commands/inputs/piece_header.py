@@ -17,7 +17,7 @@ _MARKS = {  # by how a file begins: how each line of its header begins
     rb"(?:\xef\xbb\xbf)?##fileformat=VCF": b"#",
     rb"@(?:HD|SQ|RG|PG|CO)\t": b"@",  # SAM
 }
-_NO_VALUE = re.compile(
+NO_VALUE = re.compile(
     rb"(?i)[-.?*]*|#.*[!?]|#?n[./]?[ad]\.?|\\N|[-+]?(?:nan|inf|infinity)"
     rb"|nat|nil|null|none|unknown|missing|absent|pending|tbd|undefined"
 )
@@ -105,8 +105,8 @@ def _begin_with_names(rows: Sequence[SampleRow]) -> bool:
     body = [row for row in body if not row.is_comment]
     for index, name in enumerate(first.cells):
         cells = [cell for row in body for cell in row.cells[index : index + 1]]
-        values = [cell for cell in cells if not _NO_VALUE.fullmatch(cell)]
-        is_word = not _NO_VALUE.fullmatch(name) and not name[:1].isdigit()
+        values = [cell for cell in cells if not NO_VALUE.fullmatch(cell)]
+        is_word = not NO_VALUE.fullmatch(name) and not name[:1].isdigit()
         if is_word and values and all(map(FIGURE.fullmatch, values)):
             return True
     return False

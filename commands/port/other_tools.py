@@ -1,14 +1,15 @@
 """What users of GNU parallel, xargs and Slurm type, and what to type here. Pure.
 
 Error messages, `leoronic help parallel` and docs/reference/other-tools.md are all made
-from COUNTERPARTS. A row must not cover a line that a release has accepted.
+from COUNTERPARTS. A row that covers a line which the last release has accepted needs an
+entry in CHANGELOG.md.
 """
 
 from __future__ import annotations
 
 import re
 from enum import Enum
-from typing import Iterator, NamedTuple, Sequence
+from typing import NamedTuple, Sequence
 
 WORDS_MAX = 100  # that are examined; only a program gives more
 _OPERATOR = re.compile(r"\|\|?|&&|<|[12&]?>>?(?:&1|\S*\{[^\s{}]*\}\S*)?|(?:\{\S*)?;")
@@ -204,18 +205,23 @@ def find_counterpart(spelling: str, value: str, *topics: Topic) -> Counterpart |
     return None
 
 
-def about_placeholders(command: str) -> Iterator[str]:
-    """Yield a warning for each kind of replacement string that a map does not have."""
+def about_placeholders(command: str) -> str:
+    """Return the refusal of a replacement string that a map does not have, or ""."""
+    if re.search(r"(?<![\w.-])parallel\s", command):  # It is meant for that program.
+        return ""
     for row in COUNTERPARTS:
         if row.topic is Topic.PLACEHOLDER:
             found = re.search(rf"(?<![$\\])(?:{row.values})", command)
+            if found and found[0][0] == "$":
+                return f"{found[0]} is not set; {row.advice_for()}"
             if found:
-                fate = "is not set" if found[0][0] == "$" else "is left as text"
-                yield f"{found[0]} {fate}; {row.advice_for()}"
+                as_text = "If it is text, write its first brace outside quotes as \\{"
+                return f"{found[0]} is no placeholder; {row.advice_for()}. {as_text}"
+    return ""
 
 
 def about_quoted_syntax(words: Sequence[str]) -> str:
-    """Return a warning if a command of several words seems to expect a shell, or "".
+    """Return the refusal of several words that seem to expect a shell, or "".
 
     GNU parallel joins the words without quotes. Before the first placeholder, a word
     such as `>` is more likely a pattern.
@@ -227,7 +233,7 @@ def about_quoted_syntax(words: Sequence[str]) -> str:
         is_late = "{" in earlier + word
         if _EXPANSION.fullmatch(word) or (_OPERATOR.fullmatch(word) and is_late):
             return (
-                f"'{word}' is passed on as text. If it is meant for bash, put the "
+                f"it is unclear whether '{word}' is text or meant for bash. Put the "
                 "whole command into one pair of single quotes"
             )
     return ""

@@ -3,10 +3,13 @@
 A key in braces that is neither a column nor a position stays in the command as text.
 That is right for awk '{print}', and wrong for {nmae}. So:
 
-1. A word or a number in braces is refused among the arguments of an ordinary program,
-   to which braces mean nothing.
-2. Anywhere else, a key is suspect only if it is nearly the name of a column. It is
-   refused, but only reported if it could be meant as it stands.
+1. A number in braces is refused among a program's arguments, unless it follows
+   something that it could repeat, as in [0-9]{2}, or in a{2} for grep and sed.
+2. A word in braces is refused among the arguments of an ordinary program, to which
+   braces mean nothing. Without a table, only the file tools count as ordinary, unless
+   the command has no placeholder at all.
+3. Anywhere else, a key is refused only if it is nearly the name of a column, and is
+   neither a statement nor a variable of the code around it.
 
 Braces are never suspect if a backslash or a quote interrupts them: \\{x\\} or {""x}.
 """
@@ -22,15 +25,30 @@ from commands.bash.placeholders import Fields, RowKind
 from commands.bash.words import literal
 from commands.port.errors import UsageError
 from commands.port.wording import counted, listed, quoted
+from records.compat import NamedTuple
 
 _PART = r"(?:\.|/|//|/\.)?"
 # What looks like a placeholder with a key: {2}, {name}, {name/.}, but not ${name}.
 KEYED = re.compile(rf"(?<![$\\])\{{([^{{}}\n,$'\"]+?){_PART}\}}")
 COMPARISONS_MAX = 20_000  # of a key with a column, in search of a misspelling
 COLUMNS_SHOWN = 20
+_FOR_VALUES = (
+    "Write {} for the value, {.} {/} {//} or {/.} for a part of it, and {#} for its "
+    "number; numbers and names need ::: or --csv"
+)
+_VALID = {
+    RowKind.COLUMNS: _FOR_VALUES,
+    RowKind.GROUP: "Write {} for the values, or count them from {1}",
+    RowKind.NONE: "The piece is on standard input, and {#} is its number",
+}
 
 _LANGUAGES = frozenset("awk gawk mawk jq yq".split())
-_BRACE_USERS = _LANGUAGES | frozenset("grep egrep rg sed find".split())
+_BRACE_USERS = re.compile(r"\w*grep|rg|ag|ack|g?sed|find|rename")
+_BEFORE_CODE = frozenset(["=~", "parallel"])  # a pattern; that program's placeholders
+_FILE_TOOLS = (known_programs.DATA_TOOLS | {"", "mkdir"}) - known_programs.PRINTERS
+# What a count may repeat, and the revisions of git, as in HEAD@{2}.
+_BEFORE_COUNT = re.compile(r"(?:[])@]|\\\w+|(?:^|[/^(])\.)\Z")
+_PIECE_AS_VALUE = re.compile(r"(?<![^\s/=])\{[./]{0,2}\}")
 _AWK_STATEMENT = re.compile(r"\s*(?:printf?|next|nextfile|exit|getline|delete)\b")
 
 
@@ -45,52 +63,94 @@ def unusual_names(command: str, columns: Sequence[str]) -> dict[str, int]:
     }
 
 
-def check_keys(command: str, fields: Fields, columns: Sequence[str]) -> list[str]:
-    """Refuse a placeholder that means nothing; return warnings about doubtful ones."""
-    rest = re.sub(fields.pattern(), "x", command)
+class _Argument(NamedTuple):
+    """A word of a command that is not code. The program of a redirection is ''."""
+
+    program: str
+    text: str
+
+
+def check_keys(command: str, fields: Fields, columns: Sequence[str]) -> None:
+    """Refuse a placeholder that means nothing."""
+    rest, used = re.subn(fields.pattern(), "x", command)
     keys = list(dict.fromkeys(KEYED.findall(rest)))
-    in_arguments, in_code = _keys_by_place(rest) if keys else (set(), set())
-    unused = [c for i, c in enumerate(columns) if i not in fields.names.values()]
-    warnings = []
+    if not keys:
+        return
+    arguments, code = _words_by_place(rest)
+    in_code = set(KEYED.findall(" , ".join(code)))
+    stray = {
+        found[1]: found[1] if columns and found[1][0].isalnum() else found[0][1:-1]
+        for argument in arguments
+        for found in KEYED.finditer(argument.text)
+        if _is_stray(found, argument.program, bool(columns), bool(used))
+    }
     for number, key in enumerate(keys):
         may_compare = number * len(columns) <= COMPARISONS_MAX
         meant = _misspelt(key, columns) if may_compare else ""
-        is_word = key.isdigit() or (columns and re.fullmatch(r"\w[\w -]*", key))
-        if key in in_arguments and (is_word or meant):
-            raise UsageError(_unknown_key(key, meant, fields, columns))
-        if not meant or (key in in_code and _is_code(key, rest)):
-            continue
-        if meant in unused and not (key in in_code and meant.isidentifier()):
-            raise UsageError(_unknown_key(key, meant, fields, columns))
-        warnings.append(f"{{{key}}} is left as text. For the column, write {{{meant}}}")
-    return warnings
+        if key in stray or (meant and not (key in in_code and _is_code(key, rest))):
+            raise UsageError(_unknown_key(stray.get(key, key), meant, fields, columns))
 
 
-def _keys_by_place(command: str) -> tuple[set[str], set[str]]:
-    """Return the keys in the arguments of ordinary programs, and those in code."""
-    arguments: list[str] = []
+def check_piece_command(command: str) -> None:
+    """Refuse a command of --pipepart that expects its piece as a value."""
+    if "{" not in command or re.search(r"xargs|parallel|-exec", command):
+        return
+    for program, text in _words_by_place(command)[0]:
+        found = _PIECE_AS_VALUE.search(text)
+        if found and not (found.start() and _BRACE_USERS.fullmatch(program)):
+            raise UsageError(
+                f"{found[0]} is no placeholder with --pipepart. The piece is on "
+                "standard input, or /dev/stdin, and {#} is its number. "
+                + _as_text(found[0][1:-1])
+            )
+    check_keys(command, Fields(kind=RowKind.NONE), ())
+
+
+def _is_stray(
+    found: re.Match[str], program: str, has_table: bool, has_value: bool
+) -> bool:
+    """Return whether a key in a program's argument must be meant as a placeholder."""
+    key, before = found[1], found.string[max(found.start() - 20, 0) : found.start()]
+    uses_braces = bool(_BRACE_USERS.fullmatch(program))
+    if key.isdigit():
+        if found[0] != f"{{{key}}}":
+            return True
+        is_count = _BEFORE_COUNT.search(before) or (
+            uses_braces and before and key != "1"
+        )
+        return not is_count
+    if uses_braces or not re.fullmatch(r"\w[\w -]*|[./# ]+", key):
+        return False
+    if has_table or not key[0].isalnum():
+        return True
+    return not before.endswith("%") and (
+        program in _FILE_TOOLS or not (has_value or before)
+    )
+
+
+def _words_by_place(command: str) -> tuple[list[_Argument], list[str]]:
+    """Return the arguments of programs, and the words that are code."""
+    arguments: list[_Argument] = []
     code: list[str] = []
     for simple in _commands(command):
         invocation = next(known_programs.invocations(simple.words))
         program = known_programs.program_of(invocation[0])
-        arguments += [item.word for item in simple.redirections if not item.is_text]
+        files = [item.word for item in simple.redirections if not item.is_text]
+        arguments += [_Argument("", literal(word)) for word in files]
         if known_programs.inner_line(simple) is not None:
             continue  # Its commands follow.
         code += [item.word for item in simple.redirections if item.is_text]
-        if program in _LANGUAGES or known_programs.inline_code(invocation) is not None:
+        is_code = program in _LANGUAGES or not _BEFORE_CODE.isdisjoint(simple.words)
+        if is_code or known_programs.inline_code(invocation) is not None:
             code += simple.words
-        elif program not in _BRACE_USERS:
-            arguments += simple.words
-    return _keys_in(arguments), _keys_in(code)
+        else:
+            arguments += [_Argument(program, literal(word)) for word in simple.words]
+    return arguments, list(map(literal, code))
 
 
 def _commands(command: str) -> Iterator[syntax.Command]:
     for line in known_programs.lines_within(syntax.parse(command)):
         yield from (simple for simple in line.commands if simple.words)
-
-
-def _keys_in(words: list[str]) -> set[str]:
-    return set(KEYED.findall(" , ".join(map(literal, words))))
 
 
 def _misspelt(key: str, columns: Sequence[str]) -> str:
@@ -109,14 +169,23 @@ def _is_code(key: str, command: str) -> bool:
     return bool(_AWK_STATEMENT.match(key) or (word and elsewhere))
 
 
+def _as_text(key: str) -> str:
+    return (
+        f'For braces that are text, write \\{{{key}\\}}, or in quotes {{""{key}}} '
+        f"or {{''{key}}}"
+    )
+
+
 def _unknown_key(key: str, meant: str, fields: Fields, columns: Sequence[str]) -> str:
     shown = quoted(key)
-    as_text = f'For braces that are text, write \\{{{shown}\\}} or {{""{shown}}}'
-    if not columns:
+    as_text = _as_text(shown)
+    if fields.columns and key[0].isdigit() and not columns:
         lists = counted(
             fields.columns, "value" if fields.kind is RowKind.GROUP else "list"
         )
-        return f"the command uses {{{shown}}}, but it has only {lists}"
+        return f"the command uses {{{shown}}}, but it has only {lists}. {as_text}"
+    if not columns:
+        return f"{{{shown}}} is no placeholder here. {_VALID[fields.kind]}. {as_text}"
     problem = f"{{{shown}}} is not a column."
     if key in columns:
         return f"{problem} If the first row is a header, add --header"

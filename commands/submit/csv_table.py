@@ -2,11 +2,13 @@
 
 Two things are not written in a CSV file: its separator, and whether it has a header.
 The options say them best, and the names of columns that the command uses next best.
-Otherwise the rows must show them. If two separators fit equally well, the table is
-refused; what its first row was taken for is always reported.
+Otherwise the rows must show them, or the table is refused.
 
-A comma as in `0,5` or `Doe, Jo` gives way to any other separator. A first row with a
-number, a date or a file name is taken for values. --no-header also skips no title.
+A comma as in `0,5` or `Doe, Jo` gives way to any other separator. A first row is
+clearly a header if one of its words stands above numbers, dates or file names, and
+clearly values if it begins with such a cell instead. --no-header also skips no title.
+
+A cell that is probably a mistake, such as #N/A, is refused unless it is in quotes.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ import io
 import os
 import re
 from collections import Counter
-from typing import Collection, Sequence
+from typing import Collection, Iterator, Sequence
 
 from commands.adding.delimited import (
     ERROR_VALUE,
@@ -24,6 +26,7 @@ from commands.adding.delimited import (
     read_lines,
     repeats_header,
 )
+from commands.inputs.piece_header import NO_VALUE
 from commands.port.wording import counted, listed, quoted
 from node.text import COLOUR_CODE, SAMPLE_BYTES, TextError, Warn, decode_exactly, plain
 from records.compat import NamedTuple
@@ -34,9 +37,11 @@ SEPARATOR_NAMES = {"\t": "tab", NO_SEPARATOR: "none"}
 TOTALS = ("total", "totals", "grand total", "sum")
 # A shorter number in braces is more often a position, or a count as in [0-9]{10}.
 NAME_DIGITS_MIN = 3
+CELLS_SHOWN = 5
 EXTENSION_CHARS_MAX = 4  # as in .jpeg
 
 _NUMBER = re.compile(r"[-+]?[\d.,]+(?:[eE][-+]?\d+)?")
+_YEAR = re.compile("(?:19|20)[0-9]{2}")
 _DATE_OR_PATH = re.compile(r"\d+[-/:]\d+[-/:]\d|\d+:\d\d|[.~]{0,2}/|\w+://")
 _DECIMAL_COMMA = re.compile(r"(?<![\w.,])\d[\d.]*,\d+(?![\d.,])")
 _QUOTED = '"(?:[^"]|"")*"'
@@ -81,8 +86,8 @@ class _Row(NamedTuple):
     cells: list[str]
 
 
-def read_table(data: bytes, wanted: TableSpec, warn: Warn) -> CsvTable:
-    """Read a table, without its blank rows and its title. Raises TextError."""
+def read_table(data: bytes, wanted: TableSpec, say: Warn) -> CsvTable:
+    """Read a table, and `say` which rows were no values. Raises TextError."""
     lines, declared = read_lines(decode_exactly(data))
     separator = wanted.separator or declared or _find_separator(lines, wanted)
     rows = _parse(lines, separator)
@@ -93,7 +98,7 @@ def read_table(data: bytes, wanted: TableSpec, warn: Warn) -> CsvTable:
     body = rows[start + has_header :]
     if start:
         role = "the header" if has_header else "the first row"
-        warn(f"line {first.line} is {role}; the lines above it were skipped")
+        say(f"line {first.line} is {role}; the lines above it were skipped")
     columns = [plain(cell) for cell in first.cells]
     if wanted.has_header is False:
         columns += [""] * (max(len(row.cells) for row in body) - len(columns))
@@ -101,16 +106,16 @@ def read_table(data: bytes, wanted: TableSpec, warn: Warn) -> CsvTable:
         columns.pop()
     is_named = any(column_key(column) in wanted.names for column in columns)
     is_certain = has_header and (is_named or wanted.has_header)
-    names = _find_names(columns, wanted, warn) if is_certain else {}
+    names = _find_names(columns, wanted) if is_certain else {}
+    if not is_named and wanted.has_header is not False:
+        _check_first_row(rows[:SAMPLE_ROWS], start, has_header, wanted)
     if has_header:
-        body = _without_repeats(body, columns, warn)
+        body = _without_repeats(body, columns, say)
     cells = [_fill(row, first.line, len(columns)) for row in body]
     table = CsvTable(columns, cells, names, has_header)
-    if not is_named and wanted.has_header is None:
-        _report_first_row(table, warn)
-    if separator == NO_SEPARATOR != wanted.separator:
-        _report_unsplit(table, warn)
-    _warn_of_odd_cells(table, [row.line for row in body], wanted, warn)
+    if separator == NO_SEPARATOR != wanted.separator and has_header and body:
+        _check_unsplit([lines[row.line - 1] for row in body[:SAMPLE_ROWS]])
+    _check_cells(table, [row.line for row in body], wanted, lines)
     return table
 
 
@@ -340,26 +345,59 @@ def _looks_like_data(cell: str) -> bool:
     return bool(is_file or _NUMBER.fullmatch(cell) or _DATE_OR_PATH.match(cell))
 
 
-def _report_first_row(table: CsvTable, warn: Warn) -> None:
-    row = listed([quoted(cell) for cell in table.columns])
-    if table.has_header:
-        role = "a header, not as values"
-        option = "--no-header"
+def _check_first_row(
+    rows: list[_Row], start: int, has_header: bool, wanted: TableSpec
+) -> None:
+    """Refuse a table if nothing shows where its values begin."""
+    first, *below = rows[start:]
+    has_gap = not start or first.line > rows[start - 1].line + 1
+    has_names = _has_name_above_data(first, below)
+    if has_header:
+        is_clear = has_names or bool(wanted.has_header and has_gap)
     else:
-        role = "values, not as a header"
-        option = "--header"
-    warn(f"the row {row} is read as {role}. If that is wrong, add {option}")
+        begins_with_data = _looks_like_data(plain(first.cells[0]))
+        has_years = _are_years(first) and not all(map(_are_years, below))
+        is_clear = begins_with_data and not (has_names or has_years)
+    if is_clear:
+        return
+    row = listed([quoted(cell) for cell in first.cells], CELLS_SHOWN)
+    remedy = "Add --header or --no-header"
+    if wanted.has_header:
+        remedy = "Remove the lines above the header, or use a column's name"
+    raise TextError(f"has the row {row}, which may be a header or values. {remedy}")
 
 
-def _report_unsplit(table: CsvTable, warn: Warn) -> None:
-    """Say so if the rows would make several columns, and only the header does not."""
-    rows = table.rows[:SAMPLE_ROWS]
-    common = [each for each in SEPARATORS if all(each in row[0] for row in rows)]
-    if rows and common and table.has_header:
-        warn(f"it is read as one column, although its rows contain {common[0]!r}")
+def _has_name_above_data(first: _Row, below: list[_Row]) -> bool:
+    def is_given(cell: str) -> bool:
+        return not NO_VALUE.fullmatch(cell.encode())
+
+    for index, name in enumerate(map(plain, first.cells)):
+        cells = [plain(each) for row in below for each in row.cells[index:][:1]]
+        values = list(filter(is_given, cells))
+        is_word = is_given(name) and not name[0].isdigit()
+        if is_word and values and all(map(_looks_like_data, values)):
+            if not _is_values([_Row(0, [cell]) for cell in (name, *values)]):
+                return True
+    return False
 
 
-def _find_names(columns: list[str], wanted: TableSpec, warn: Warn) -> dict[str, int]:
+def _are_years(row: _Row) -> bool:
+    return len(row.cells) > 1 and all(map(_YEAR.fullmatch, map(plain, row.cells)))
+
+
+def _check_unsplit(sample: list[str]) -> None:
+    """Refuse rows that would make several columns, where only the header does not."""
+    for separator in SEPARATORS:
+        reading = _Reading(sample, separator)
+        is_text = reading.is_decimal or reading.is_punctuation
+        if reading.split_rows == len(sample) and not is_text:
+            raise TextError(
+                f"has one name in its header, but {separator!r} in every row. Name "
+                "each column, or add --separator none"
+            )
+
+
+def _find_names(columns: list[str], wanted: TableSpec) -> dict[str, int]:
     """Find each key by its exact name, or else regardless of case and spacing."""
     names = {}
     keys = [column_key(column) for column in columns]
@@ -368,9 +406,9 @@ def _find_names(columns: list[str], wanted: TableSpec, warn: Warn) -> dict[str, 
         found = found or [i for i, each in enumerate(keys) if each == column_key(key)]
         if found and key in map(str, range(1, len(columns) + 1)):
             if found != [int(key) - 1]:
-                warn(
-                    f"{{{key}}} is column number {key}. For the column named {key}, "
-                    f"write {{{found[0] + 1}}}"
+                raise TextError(
+                    f"has a column named {key}, which is not column number {key}, so "
+                    f"{{{key}}} is unclear. Rename it, and write the new name"
                 )
         elif found[1:]:
             raise TextError(
@@ -382,58 +420,62 @@ def _find_names(columns: list[str], wanted: TableSpec, warn: Warn) -> dict[str, 
     return names
 
 
-def _without_repeats(body: list[_Row], columns: list[str], warn: Warn) -> list[_Row]:
+def _without_repeats(body: list[_Row], columns: list[str], say: Warn) -> list[_Row]:
     """Skip the header where it appears again, as in two files that were joined."""
-    names = set(filter(None, columns))
-    alike = [
-        row
-        for row in body
-        if plain(row.cells[-1]) in names and set(map(plain, row.cells)) >= names
-    ]
     # In a single column, a value may well be the same word as the header.
-    skippable = alike if columns[1:] else []
-    repeats = {row.line for row in skippable if repeats_header(row.cells, columns)}
-    kept = [row.line for row in alike if row.line not in repeats]
+    repeats = {
+        row.line
+        for row in (body if columns[1:] else ())
+        if plain(row.cells[-1]) in columns and repeats_header(row.cells, columns)
+    }
     if repeats:
         others = f" (so do {len(repeats) - 1} more)" if len(repeats) > 1 else ""
-        warn(f"line {min(repeats)} repeats the header{others}; it was skipped")
-    if kept:
-        warn(f"line {kept[0]} looks like a header, but was read as a row")
+        say(f"line {min(repeats)} repeats the header{others}; it was skipped")
     return [row for row in body if row.line not in repeats]
 
 
 # --- the cells ------------------------------------------------------------------------
 
 
-def _warn_of_odd_cells(
-    table: CsvTable, lines: list[int], wanted: TableSpec, warn: Warn
+def _check_cells(
+    table: CsvTable, numbers: list[int], wanted: TableSpec, lines: list[str]
 ) -> None:
-    """Report cells that are probably not meant as they are; they stay unchanged."""
+    """Refuse a cell that is probably not meant as a value, unless it is in quotes."""
+    in_quotes: set[str] | None = None
+    for number, cell, oddity in _oddities(table, numbers, wanted):
+        if in_quotes is None:
+            in_quotes = set(re.findall(_QUOTED, "\n".join(lines)))
+        if '"' + cell.replace('"', '""') + '"' not in in_quotes:
+            raise TextError(
+                f"has {oddity} in line {number}. Correct that, or put the cell "
+                f"{quoted(cell)} in quotes if it is meant as it stands"
+            )
+
+
+def _oddities(
+    table: CsvTable, numbers: list[int], wanted: TableSpec
+) -> Iterator[tuple[int, str, str]]:
+    """Yield the line, the cell and a description of each suspect value."""
     width = len(table.columns)
     numbered = (number - 1 for number in wanted.positions if number <= width)
-    used = sorted({*table.names.values(), *numbered})
-    reported = {""} if used else {"", "is empty"}
-    for line, row in zip(lines, table.rows):
-        for index in used or range(width):
+    used = sorted({*table.names.values(), *numbered}) or range(width)
+    names = set(filter(None, table.columns)) if table.has_header else set()
+    for number, row in zip(numbers, table.rows):
+        if plain(row[0]) in names and set(map(plain, row)) >= names:
+            yield number, row[0], "a row that looks like a header"
+        for index in used:
             oddity = _oddity(row[index])
-            if oddity not in reported:
-                reported.add(oddity)
-                name = table.columns[index] if table.has_header else ""
-                column = f'the column "{name}"' if name else f"column {index + 1}"
-                warn(f"in line {line}, {column} {oddity}")
+            if oddity:
+                yield number, row[index], oddity
     if table.rows and column_key(table.rows[-1][0]).rstrip(":") in TOTALS:
-        warn(f"line {lines[-1]} looks like a total, but was read as a row")
+        yield numbers[-1], table.rows[-1][0], "a row that looks like a total"
 
 
 def _oddity(cell: str) -> str:
-    if not cell:
-        return "is empty"
-    if cell != cell.rstrip():
-        return "ends with a blank"
-    if "\u00a0" in cell:
-        return "contains a no-break space"
+    if cell != cell.strip():
+        return "a blank at the edge of a cell"
     if COLOUR_CODE in cell:
-        return "contains a terminal's colour codes"
-    if cell[0] == "#" and ERROR_VALUE.fullmatch(cell):
-        return "contains a spreadsheet's error value"
+        return "a terminal's colour codes"
+    if cell[:1] == "#" and ERROR_VALUE.fullmatch(cell):
+        return "a spreadsheet's error value"
     return ""

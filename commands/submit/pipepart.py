@@ -13,6 +13,7 @@ from commands.inputs.file_pieces import PieceRequest, pieces_for
 from commands.port.call import Call
 from commands.port.errors import UsageError, invalid_argument
 from commands.port.wording import counted, quoted
+from commands.submit.braces import check_piece_command
 from commands.submit.values import LIST_MARKS, Values
 from conditions import ConditionKind
 from records.record import NewTask
@@ -35,7 +36,6 @@ _ALTERNATIVES = (
 )
 # The node would open its own descriptor, not the shell's.
 _STREAM = re.compile(r"-|/+(?:dev/(?:stdin|fd/.*)|proc/self/.*)")
-_VALUE = re.compile(r"(?<![^\s<>/'])\{[./]{0,2}\}")
 
 
 async def read_pieces(call: Call, options: Options) -> Values:
@@ -53,10 +53,7 @@ async def read_pieces(call: Call, options: Options) -> Values:
         )
     fields = Fields(kind=RowKind.NONE)
     command = join_words(options.words, fields)
-    if _VALUE.search(command) and not re.search(r"xargs|-exec", command):
-        call.err(
-            "{} is left as text: the piece is on standard input, and {#} is its number"
-        )
+    await call.in_thread(check_piece_command, command)
     request = PieceRequest(
         name,
         call.path(name),

@@ -80,11 +80,13 @@ def single(options: Options) -> Values:
 
 async def read_values(call: Call, options: Options) -> Values:
     """Return the command and the values of a map."""
+    if options.verb == "map":  # A pool writes its own commands.
+        words = list(takewhile(lambda w: w not in ("--", *LIST_MARKS), options.words))
+        problem = other_tools.about_placeholders(" ".join(words))
+        problem = problem or other_tools.about_quoted_syntax(words)
+        if problem:
+            raise UsageError(problem)
     values = await _read_rows(call, options)
-    for advice in other_tools.about_placeholders(values.command):
-        call.err(advice)
-    words = takewhile(lambda word: word not in ("--", *LIST_MARKS), options.words)
-    call.err(other_tools.about_quoted_syntax(list(words)))
     size = options.number("--max-args")
     if "-I" in options and size > 1:
         raise UsageError(
@@ -214,7 +216,7 @@ async def _read_rows(call: Call, options: Options) -> Values:
         problem = (
             f"standard input is not read, since the values follow --. {_OWN_DASHES}"
         )
-        if options.is_like_xargs:
+        if options.is_like_xargs or not rest[1:] or any(map(SIMPLE.search, rest)):
             raise UsageError(problem)
         call.err(problem)
     values, sources = await _one_list(call, options, words, rest)
@@ -222,10 +224,8 @@ async def _read_rows(call: Call, options: Options) -> Values:
     values = await _without_copies(call, values)
     fields = _group_fields(options, words, has_lists=False)
     command = join_words(words, fields)
-    if fields.columns:
+    if fields.columns or (options.verb == "map" and KEYED.search(command)):
         command = await _checked_command(call, words, fields, ())
-    elif re.search(r"(?<!\S)\{[1-9][./]*\}", " ".join(words)):
-        call.err("{1} is a placeholder only with ::: or --csv. Here, write {}")
     return Values(command, fields, [(value,) for value in values], sources)
 
 
@@ -250,9 +250,11 @@ async def _one_list(
         )
     is_one_line = len(values) == 1 and "-0" not in options
     if "--max-args" in options and is_one_line and " " in values[0]:
-        call.err(
-            "a line is one value. To split it at blanks, pipe it through: xargs -n1"
-        )
+        if not await _first_existing(call, values):
+            raise UsageError(
+                "the list is one line, and a line is one value. To split it at blanks, "
+                "pipe it through: xargs -n1. To keep it whole, leave out -n"
+            )
     return values, [digest]
 
 
@@ -434,7 +436,7 @@ async def _from_table(call: Call, options: Options, words: Row) -> Values:
     wanted = csv_table.TableSpec(keys, _separator(options), _has_header(options))
     data = await _read_file(call, path)
     notes: list[str] = []
-    read_table = partial(csv_table.read_table, wanted=wanted, warn=notes.append)
+    read_table = partial(csv_table.read_table, wanted=wanted, say=notes.append)
     encoding = options.get("--encoding")
     read, digest = await _decode(call, quoted(path), data, encoding, read_table)
     for note in notes:
@@ -472,6 +474,5 @@ async def _checked_command(call: Call, words: Row, fields: Fields, columns: Row)
     """Return the command; refuse it if it has a placeholder that means nothing."""
     command = join_words(words, fields)
     check_command(command)
-    for warning in await call.in_thread(check_keys, command, fields, columns):
-        call.err(warning)
+    await call.in_thread(check_keys, command, fields, columns)
     return command

@@ -35,6 +35,8 @@ REFUSED = {
     "map -a f --pipepart g": "--pipepart FILE",
     "map -n2 -I{} echo {} -- a": "Leave out -I or -n",
     "map -n 0": "# {}",
+    "map -n0": "# {}",
+    "map -rn0": "write -0",
     "map -i{}": "not needed",
     "map -X": "--max-args",
     "map -m": "--max-args",
@@ -128,7 +130,6 @@ def test_no_released_option_or_abbreviation_is_taken_for_another_tools(verb):
         ("-c 1 -krn 2 --name n1 echo -- a b c", ["echo a b", "echo c"]),
         ("--env n1=n1 --max-procs=2 echo -- a b", ["echo a", "echo b"]),
         ("-n 7z -- a", ["7z a"]),
-        ("-n0 echo -- a", ["echo a"]),
         ("head -n1 -- a", ["head -n1 a"]),
         ("-I{} mv {} {}.x -- a", ["mv a a.x"]),
         ("-I @ 'mv @ @.x' -- a", ["mv a a.x"]),
@@ -169,14 +170,8 @@ def test_the_new_options_take_no_abbreviation():
         assert option_parser.meaning_of("map", short).spelling == meant
 
 
-def test_other_replacement_strings_are_reported():
-    found = other_tools.about_placeholders("a {%} {= s/a/b/ =} ${%} {1..3} '{a=1}'")
-    assert [text.split(" is ")[0] for text in found] == ["{%}", "{= s/a/b/ =}"]
-    assert len([*other_tools.about_placeholders("{-1.} ${PARALLEL_SEQ}")]) == 2
-
-
 @pytest.mark.parametrize(
-    "line, warns",
+    "line, is_refused",
     [
         ("cat {} '|' wc", True),
         ("gzip -c {} '>'{}.gz", True),
@@ -187,10 +182,11 @@ def test_other_replacement_strings_are_reported():
         ("'cat {} | wc'", False),
     ],
 )
-def test_syntax_that_only_gnu_parallel_would_give_to_bash_is_reported(line, warns):
+def test_syntax_that_only_gnu_parallel_would_give_to_bash_is_refused(line, is_refused):
     words = "map", "--dry-run", "--no-send", *shlex.split(line), ":::", "|"
     answer = OfflineComrade().ask(*words)
-    assert answer.code == 0 and ("as text" in "".join(answer.err)) == warns
+    assert answer.code == (2 if is_refused else 0)
+    assert ("single quotes" in "".join(answer.err)) == is_refused
 
 
 def test_all_advice_is_spelled_as_the_user_types():

@@ -123,22 +123,33 @@ def test_a_file_that_would_be_cut_wrongly_is_refused(data, remedy):
 @pytest.mark.parametrize(
     "data, rules, sign",
     [
-        (FORMATS["fastq"].make(900), {}, "--record-lines 4"),
-        (FORMATS["fasta"].make(900), {}, "--record-start '>'"),
-        (WRAPPED * 9, {}, "--record-lines 4"),
-        (WRAPPED * 9, {"record_lines": 4}, "wrapped FASTQ"),
+        (FORMATS["fastq"].make(900), {"records": 3}, "--record-lines 4"),
+        (FORMATS["fasta"].make(900), {"records": 3}, "--record-start '>'"),
+        (WRAPPED * 9, {"records": 4}, "--record-lines 4"),
+        (WRAPPED * 9, {"record_lines": 4}, ""),
         (WRAPPED * 9, {"record_lines": 8}, "whole FASTQ record"),
         (b"@a\nACGT\n+\n" * 8, {"record_lines": 4}, "whole FASTQ record"),
         (FORMATS["fastq"].make(900), {"record_lines": 4}, ""),
         (b"a\n" * 9, {"record_lines": 4}, "only 1 of 4 lines"),
-        (b"a\r" * 99_999, {}, "one piece"),
         (b'"a","b ""c""",5" disk\n' * 9, {}, ""),
     ],
     ids=lambda each: each if isinstance(each, str) else "",
 )
-def test_rules_that_do_not_suit_a_file_get_a_warning(data, rules, sign):
-    said = messages_of(data, block_bytes=10, **rules)
-    assert sign in said if sign else not said
+def test_rules_that_do_not_suit_a_file_are_refused(data, rules, sign):
+    cutter = cutter_of(data, block_bytes=10, **rules)
+    list(cutter.pieces())
+    assert sign in cutter.misfit() if sign else not cutter.misfit()
+
+
+@pytest.mark.parametrize("kind", ["fasta", "fastq"])
+def test_sequences_stay_whole_without_an_option(kind):
+    data, rules = FORMATS[kind].make(9000), FORMATS[kind].rules
+    pieces = pieces_of(data, block_bytes=700)
+    assert len(pieces) > 1 and pieces == pieces_of(data, block_bytes=700, **rules)
+
+
+def test_a_large_file_that_stays_one_piece_gets_a_message():
+    assert "one piece" in messages_of(b"a\r" * 99_999, block_bytes=10)
 
 
 def messages_of(data, **rules):
@@ -200,8 +211,9 @@ def test_every_piece_has_the_whole_header_and_no_row_twice(header, rows):
 def test_a_line_that_may_be_data_is_repeated_only_on_request(data):
     rules = dict(has_header=True, block_bytes=1)
     lines = data.splitlines(True)
-    assert pieces_of(data, **rules) == [lines[0] + line for line in lines[1:]]
-    assert "--header-lines" in messages_of(data, **rules)
+    assert "--header-lines" in cutter_of(data, **rules).refusal()
+    expected = [lines[0] + line for line in lines[1:]]
+    assert pieces_of(data, header_lines=1, **rules) == expected
     expected = [lines[0] + lines[1] + line for line in lines[2:]]
     assert pieces_of(data, header_lines=2, **rules) == expected
     assert not messages_of(data, header_lines=2, **rules)

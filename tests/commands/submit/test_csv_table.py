@@ -48,7 +48,7 @@ def test_every_form_of_a_table_has_the_same_rows(saved, wanted):
         ("0,5;1.234,5\n-2,5;3,5\n", "1", "0,5/1.234,5 -2,5/3,5"),
         ("0,5\t1,5\n2,5\t3,5\n", "2", "0,5/1,5 2,5/3,5"),
         ("a.txt;0,5;x\nb.txt;1,5\n", "2", "a.txt/0,5/x b.txt/1,5/"),
-        ("Doe, Jo;1\nRoe, Al;2\n", "2", "Doe, Jo/1 Roe, Al/2"),
+        ("1;Doe, Jo\n2;Roe, Al\n", "2", "1/Doe, Jo 2/Roe, Al"),
         ("1,make; ls\n2,cd; ls\n", "2", "1/make; ls 2/cd; ls"),
         ("1,a;b\n2,c\n", "", "1/a;b 2/c"),
         ("1,2,a;b\n", "3", "1/2/a;b"),
@@ -56,11 +56,11 @@ def test_every_form_of_a_table_has_the_same_rows(saved, wanted):
         ("1,2,3\n4,5,6\n", "", "1/2/3 4/5/6"),
         ('"0,5"\n"1,5"\n', "", "0,5 1,5"),
         ("x,y\n1,2\n", "", "1/2"),
-        (",n\n0,a\n1,b\n", "", "0/a 1/b"),
+        (",n\n0,1\n1,NA\n", "", "0/1 1/NA"),
         ("rate\n0,5\n1,5\n", "rate", "0,5 1,5"),
-        ("line\ncd a;ls\ncd b;ls;\n", "line", "cd a;ls cd b;ls;"),
+        ("line\ncd a; ls\ncd b; ls\n", "line", "cd a; ls cd b; ls"),
         ("line\na|b\nc,d\n", "line", "a|b c,d"),
-        ("line\na;b\nc\nd\n", "1", "a;b c d"),
+        ("line\na;b\nc\nd\n", "line", "a;b c d"),
         ("name\na;\nb;\n", "name", "a b"),
         ("name,2023\na,1\n", "2023", "a/1"),
         ("2023,2024\n5,6\n", "2024", "5/6"),
@@ -94,7 +94,8 @@ def test_two_readings_that_fit_equally_are_offered_as_options(saved, keys, choic
         read(saved, keys)
     assert re.findall(r"--separator (\S+)", str(refusal.value)) == choices.split()
     separators = [NO_SEPARATOR if c == "none" else c[1] for c in choices.split()]
-    assert len({read(saved, keys, separator=each)[0] for each in separators}) == 2
+    readings = {read(saved, keys, separator=s, has_header=False)[0] for s in separators}
+    assert len(readings) == 2
 
 
 def test_the_options_overrule_every_guess():
@@ -106,15 +107,34 @@ def test_the_options_overrule_every_guess():
     assert read("sep=,\nx:y\n1:2,3\n", "y", separator=":") == ("1/2,3", [])
 
 
-def test_a_guess_about_the_first_row_names_the_option_that_corrects_it():
-    assert read("a,b\nc,d\n", "2")[1][0].endswith("add --no-header")
-    assert read("a,1\nc,2\n", "2")[1][0].endswith("add --header")
+@pytest.mark.parametrize(
+    "saved",
+    [
+        "a,b\nc,d\n",
+        "city,2023\nOslo,7.5\n",
+        "2023,2024,2025\n5,6,7\n",
+        "z,NA\na,1\nb,2\n",
+        "a.txt,size\nb.txt,2\n",
+        "Oslo\nRome\n",
+    ],
+)
+def test_a_first_row_that_may_be_a_header_needs_an_option(saved):
+    with pytest.raises(TextError, match="Add --header or --no-header"):
+        read(saved, "1")
+    rows = saved.replace(",", "/").split()
+    assert read(saved, "1", has_header=True) == (" ".join(rows[1:]), [])
+    assert read(saved, "1", has_header=False) == (" ".join(rows), [])
 
 
-def test_rows_that_only_their_header_keeps_whole_are_reported():
-    (warning,) = read("name\nann,30\nbob,25\n", "name")[1]
-    assert warning == "it is read as one column, although its rows contain ','"
-    assert read("name\nann,30\n", "name", separator=NO_SEPARATOR)[1] == []
+def test_a_short_header_is_not_taken_for_a_title():
+    with pytest.raises(TextError, match="Remove the lines above the header"):
+        read("name\na,1\nb,2\n", "2", has_header=True, separator=",")
+
+
+def test_rows_that_only_their_header_keeps_whole_need_an_option():
+    with pytest.raises(TextError, match="add --separator none"):
+        read("name\nann,30\nbob,25\n", "name")
+    assert read("name\nann,30\n", "name", separator=NO_SEPARATOR) == ("ann,30", [])
 
 
 @pytest.mark.medium
@@ -151,16 +171,13 @@ def test_a_number_is_a_name_only_in_a_header_and_beyond_the_last_position():
     assert names_in("id,10,2023\n", "id 10 2023") == {"id": 0, "10": 1, "2023": 2}
     assert names_in("5,10\n6,11\n", "2 10") == {}
     assert names_in("5,10\n6,11\n", "2 10", has_header=True) == {"10": 1}
-    (warning,) = read("id,1,2\na,b,c\n", "id 2")[1]
-    assert warning == "{2} is column number 2. For the column named 2, write {3}"
+    with pytest.raises(TextError, match="named 2, which is not column number 2"):
+        read("id,1,2\na,b,c\n", "id 2")
 
 
-def test_a_repeated_header_is_skipped_and_one_that_may_be_a_value_is_named():
+def test_a_repeated_header_is_skipped():
     rows, (warning,) = read("a,b\n1,2\n\ufeffa,b\n3,4\na,b,\n", "a")
     assert rows == "1/2 3/4" and warning.startswith("line 3 repeats the header")
-    doubt = ["line 3 looks like a header, but was read as a row"]
-    assert read("a,b\n1,2\nb,a\n", "a") == ("1/2 b/a", doubt)
-    assert read("word\nthe\nword\n", "word") == ("the word", doubt)
 
 
 @pytest.mark.parametrize(
@@ -178,18 +195,21 @@ def test_a_broken_table_is_refused_with_the_cause(saved, cause):
         read(saved, "a")
 
 
-def test_odd_cells_are_kept_and_reported_once():
-    cells = ["", "x ", "y ", "z\u00a0z", "\x1b[32mx", "#N/A", "Total"]
-    rows, warnings = read("a,b\n" + "".join(f"{cell},1\n" for cell in cells), "a")
-    assert rows == " ".join(f"{cell}/1" for cell in cells)
-    assert warnings == [
-        'in line 2, the column "a" is empty',
-        'in line 3, the column "a" ends with a blank',
-        'in line 5, the column "a" contains a no-break space',
-        'in line 6, the column "a" contains a terminal\'s colour codes',
-        'in line 7, the column "a" contains a spreadsheet\'s error value',
-        "line 8 looks like a total, but was read as a row",
-    ]
+@pytest.mark.parametrize(
+    "cell, rest, cause",
+    [
+        ("x ", "1", "a blank"),
+        ("x\u00a0", "1", "a blank"),
+        ("\x1b[32mx", "1", "colour codes"),
+        ("#N/A", "1", "error value"),
+        ("Total", "1", "a total"),
+        ("b", "a", "a header"),
+    ],
+)
+def test_a_cell_that_is_probably_a_mistake_needs_quotes(cell, rest, cause):
+    with pytest.raises(TextError, match=f"{cause}.* in line 3"):
+        read(f"a,b\n,2\n{cell},{rest}\n", "a")
+    assert read(f'a,b\n,2\n"{cell}",{rest}\n', "a") == (f"/2 {cell}/{rest}", [])
 
 
 # --- braces ---------------------------------------------------------------------------
@@ -197,7 +217,7 @@ def test_odd_cells_are_kept_and_reported_once():
 COLUMNS = ["name", "Sepal.Length", "size (kB)", "point", "rate"]
 
 
-def warnings_of(command):
+def check(command):
     return check_keys(command, Fields(len(COLUMNS), {"name": 0}), COLUMNS)
 
 
@@ -215,12 +235,15 @@ def warnings_of(command):
         ("bash -c 'echo {rtae}'", "rate"),
         ("python3 -c 'print(\"{Sepal.Lenght}\")'", "Sepal.Length"),
         ("awk '{print {Sepal.Lenght}}'", "Sepal.Length"),
+        ("jq '{names}'", "name"),
+        ("perl -e '$h{rates}=1'", "rate"),
+        ("sed 's/{names}/{name}/'", "name"),
         ("cat <<END\n{Sepal.Lenght}\nEND", "Sepal.Length"),
     ],
 )
 def test_a_misspelt_column_is_refused_with_the_nearest_name(command, meant):
     with pytest.raises(UsageError, match=re.escape(f"Did you mean {{{meant}}}?")):
-        warnings_of(command)
+        check(command)
 
 
 @pytest.mark.parametrize(
@@ -238,16 +261,8 @@ def test_a_misspelt_column_is_refused_with_the_nearest_name(command, meant):
         "echo \\{rates\\} {\"\"rates} '{''colour}'",
     ],
 )
-def test_braces_that_are_meant_for_a_program_pass_without_a_warning(command):
-    assert warnings_of(command) == []
-
-
-@pytest.mark.parametrize(
-    "command", ["jq '{names}'", "perl -e '$h{rates}=1'", "sed 's/{names}/{name}/'"]
-)
-def test_braces_that_could_be_either_pass_with_a_warning(command):
-    (warning,) = warnings_of(command)
-    assert "is left as text. For the column, write" in warning
+def test_braces_that_are_meant_for_a_program_pass(command):
+    assert check(command) is None
 
 
 # --- on a node ------------------------------------------------------------------------
@@ -270,7 +285,7 @@ def shell(tmp_path_factory):
         (r"a,b\tc\n", r"--separator '\t' --no-header echo {1}", "a,b"),
         (r"5;10\n6;11\n", "--header echo {10}", "11"),
         (r"city,2023\nOslo,7.5\ncity,2023\n", "echo {2023} {2023.}", "7.5 7"),
-        (r"x\na;b\n", "echo {x}", "a;b"),
+        (r"x\na;b\nc\n", "echo {x}", "a;b c"),
         (r"No.;size, kg;x\n1;2;3\n", "'echo {No.} {size, kg} {x}'", "1 2 3"),
         (r"x\n1\n", """'echo {x} \\{y\\} "{""y}"'""", "1 {y} {y}"),
         (r"x\n1\n", "--s t --se t --h . echo {x}", "1"),
