@@ -430,10 +430,14 @@ class Record:
         return self.origin or self.key
 
     @property
+    def own_serial(self) -> str:
+        """The serial from its add. Before format 8, a task with an own id had none."""
+        return self.serial if self.name else self.key
+
+    @property
     def serials(self) -> list[str]:
-        """Its serial and its aliases. Before format 8, an own id had none."""
-        first = self.serial if self.name else self.key
-        return f"{first} {self.aliases}".split()
+        """That serial and its aliases."""
+        return f"{self.own_serial} {self.aliases}".split()
 
     @property
     def owner(self) -> str:

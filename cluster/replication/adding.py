@@ -162,7 +162,7 @@ class Adder:
         for done, record in enumerate(records, 1):
             if record.name:
                 record.serial = f"{next(numbers)}-{self._serial_writer}"
-            number, writer = split_key(record.serial or record.key)
+            number, writer = split_key(record.own_serial)
             include(ranges.setdefault(writer, []), number)
             if done % SERIALS_SLICE == 0:
                 yield True

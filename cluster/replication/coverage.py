@@ -38,7 +38,9 @@ class SerialBounds:
         self._writers: dict[str, tuple[int, int, int]] = {}  # count, lowest, highest
 
     def add(self, serial: str, step: int = 1) -> None:
-        """Add a task, or with a `step` of -1 remove it."""
+        """Add a task, or with a `step` of -1 remove it. It may lack a serial."""
+        if not serial:
+            return
         number, writer = split_key(serial)
         count, low, high = self._writers.pop(writer, (0, number, number))
         if count + step:
@@ -70,11 +72,10 @@ class KnownTasks:
         left = old and self._extents.get(old)
         entered = new and self._extents.get(new)
         if left is not entered:
-            for serial in record.serials[:1]:
-                if left:
-                    left.add(serial, -1)
-                if entered:
-                    entered.add(serial)
+            if left:
+                left.add(record.own_serial, -1)
+            if entered:
+                entered.add(record.own_serial)
 
     def missing(self, spans: Spans) -> str:
         """Return the serial of a task that is neither here nor purged, or ''."""
@@ -140,8 +141,7 @@ class KnownTasks:
             if writer_of(key) in queue.writers:
                 extent.add(key)
             elif key in queue.records:
-                for serial in queue.records.index_fields(key).serials[:1]:
-                    extent.add(serial)
+                extent.add(queue.records.index_fields(key).own_serial)
             if count % SLICE == 0:
                 yield True
         found += self._known_in(extent.spans())

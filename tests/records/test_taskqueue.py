@@ -133,6 +133,9 @@ def some_copy(rng, n=1):
         ("gu", ["lost 5 times", "why", ""]),
         ("label", ["night/1-" + W, "day/1-" + V]),
         ("re", ["1-" + W, "1-" + V]),
+        ("no", ["7-" + W, "7-" + V]),
+        ("with", ["1:2-" + W, "1:3-" + W]),
+        ("for", ["", "1:2-" + W]),
     ):
         if rng.random() < 0.3 and (n or field != "re"):  # "re" is part of a named key.
             wire[field] = rng.choice(values)
@@ -158,6 +161,9 @@ def fold(copies):
     runs = [item for one in wires for item in one.get("runs", {}).items()]
     wire["del"] = any("del" in one for one in wires)
     wire["gu"] = max(one.get("gu", "") for one in wires)
+    serials = {one.get("no", "") for one in wires}
+    if len(serials) > 1:
+        wire["nos"] = " ".join(sorted(serials - {""}))
     # Of the runs with one key, the last and highest-ranked one remains.
     wire["runs"] = dict(sorted(runs, key=lambda item: rank(item[1])))
     found = {f: v for f, v in wire.items() if v or f not in ("del", "gu", "runs")}
