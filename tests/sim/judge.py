@@ -301,7 +301,7 @@ class Judge:
             component = frozenset(process.node.members.component)
             self.granted[run] = value.worker, self.world.t, component
             self._on_grant(process, record)
-            self._check_step(process, record)
+            self._check_awaited(process, record)
             self._check_grant_after_voids(process, record, run)
             if value.original:
                 self._check_copy(record, run)
@@ -337,7 +337,7 @@ class Judge:
             keys = [record.key for record in records if refers_to(condition, record)]
             self.awaited.setdefault((process.host.name, wall, condition), keys)
 
-    def _check_step(self, process, step):
+    def _check_awaited(self, process, step):
         queue = process.node.queue
         for condition in step.needs.queue_conditions:
             is_strict = condition.kind in (ConditionKind.AFTER, ConditionKind.ALL_OK)
