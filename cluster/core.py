@@ -303,6 +303,7 @@ class Core(Node):
         members = self.members
         self.executor.offer["securing"] = self.acknowledger.is_waiting
         self.executor.offer["attended"] = clipped(self.attended)
+        self.executor.offer["growing"] = clipped(sorted(self.deliveries.growing_jobs()))
         members.tell(**self.executor.offer)
         if self._version == members.version:
             return

@@ -186,6 +186,7 @@ class Offer(TypedDict):
     resting: Sequence[str]  # runs of its own tasks that hardly use the processor
     securing: bool  # an add waits there until its inputs have a spare copy
     attended: Sequence[str]  # names of jobs whose users stay; see precautions.py
+    growing: Sequence[str]  # names of jobs to which it is still adding tasks
     processor: Processor
     round_trip: float  # in seconds, to its nearest peer
     rates: Mapping[str, float]  # bytes a second that it has sent to some nodes, by id
@@ -231,6 +232,7 @@ def parse_offer(value: object) -> Offer:
         resting=field(fields, "resting", _ids),
         securing=field(fields, "securing", flag),
         attended=field(fields, "attended", _texts),
+        growing=field(fields, "growing", _texts),
         processor=field(fields, "processor", _processor),
         round_trip=field(fields, "round_trip", real),
         rates=field(fields, "rates", _dict_of(_measure)),

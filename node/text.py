@@ -126,7 +126,8 @@ def _has_windows_ends(text: str) -> bool:
             f"through: tr '\\r' '\\n'. {KEEPING_RETURNS}"
         )
     is_every_line = 0 < count == len(lines)
-    if "\r\r\n" in text if is_every_line else 2 * count > len(lines) + bool(last):
+    is_common = count > 1 and 2 * count >= len(lines) + bool(last)
+    if "\r\r\n" in text if is_every_line else is_common:
         number = next(
             number
             for number, line in enumerate(ended, 1)

@@ -607,6 +607,7 @@ def _first_offer(me: Identity, tags: list[str]) -> Offer:
         resting=[],
         securing=False,
         attended=[],
+        growing=[],
         processor=me.processor,
         round_trip=0.0,
         rates={},

@@ -46,7 +46,7 @@ def resolve_condition(
         return kind.of(keys.get(name) or lookup.find_task(core, name).root)
     except CommandError as error:
         label = core.queue.last_under(name)
-        if label and name in core.deliveries.growing_jobs():
+        if label and _is_growing(core, name):
             raise Refused(
                 f"the tasks of {name} are still being added. Try again when all are"
             ) from None
@@ -55,6 +55,13 @@ def resolve_condition(
         if core.queue.is_id_purged(name):
             return None
         raise UsageError(f"CONDITIONS has {condition}: {error}") from None
+
+
+def _is_growing(core: Core, name: str) -> bool:
+    """Return whether any comrade is still adding tasks to a job with this name."""
+    present = map(core.members.facts_of, core.members.present.values())
+    elsewhere = (name in facts["growing"] for facts in present)
+    return name in core.deliveries.growing_jobs() or any(elsewhere)
 
 
 def as_retry(core: Core, task: NewTask, previous: Record) -> NewTask:

@@ -184,7 +184,7 @@ class Guard:
         offer["name"] = self._own_name(offer["name"])
         offer["lasting_id"] = session_of(self._writer)  # It is nobody's last resort.
         offer["resources"], offer["packs"], offer["traces"] = {}, {}, []
-        offer["attended"] = []
+        offer["attended"] = offer["growing"] = []
         offer["securing"] = offer["diskless"] = offer["behind_nat"] = False
         offer["processor"] = offer["processor"]._replace(model="")
         claimed = valid_among(offer["holds"])

@@ -86,6 +86,7 @@ def test_values_keep_their_bytes_unless_every_line_ends_in_crlf(data, values):
         (b"a\rb\n", "one line with carriage returns"),
         (b"Icon\r", "one line with carriage returns"),
         (b"a\r\nb\r\nc\n", "another end in line 3"),
+        (b"a\r\nb\r\nc\nd\n", "another end in line 3"),
         (b"a\r\r\nb\r\r\n", "another end in line 1"),
         (b"a\r\ncaf\xe9\r\n", "not UTF-8 in line 2.*--encoding"),
         (b"%PDF-1.4\n", "PDF"),

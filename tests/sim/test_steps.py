@@ -4,6 +4,9 @@ import random
 
 import pytest
 
+from commands.adding.enqueue import resolve_condition
+from commands.port.errors import Refused
+from conditions import ConditionKind
 from records.needs import Needs
 from records.record import NewTask, State
 from tests.sim.scenes import added, begun, cluster, finish
@@ -124,6 +127,19 @@ def test_it_waits_for_every_list_of_a_job_that_has_grown():
     step = add_step(world, "a", "queue:after JOB", keys[0])
     carry(world, "a", "b", *keys, step)
     assert_starts_only_after_healing(world, step)
+
+
+def test_no_comrade_takes_a_step_while_another_is_still_adding_its_job():
+    world = cluster(2)
+    adding, after_job = world.node("a").deliveries, ConditionKind.AFTER.of("job")
+    hold = adding.hold("", "job")
+    (key,) = add(world, "a", job(1))
+    world.run(1)
+    with pytest.raises(Refused, match="still being added"):
+        resolve_condition(world.node("b"), after_job, {})
+    world.hosts["a"].process.tell(adding.release, hold)
+    world.run(1)
+    assert resolve_condition(world.node("b"), after_job, {}) == f"queue:after job/{key}"
 
 
 def test_it_waits_for_the_whole_chain_whose_results_it_may_receive():

@@ -11,7 +11,7 @@ OFFER.update(free_memory=None, free_disk=1 << 30, draining=False, stuck="", whol
 OFFER.update(packs={}, traces=[])
 OFFER.update(awaits=[], paused="", lease=0, version="1.2")
 OFFER.update(reserve=0, free_state=1 << 40, disk_faults=[])
-OFFER.update(attended=[])
+OFFER.update(attended=[], growing=[])
 OFFER.update(waits={}, resting=[], securing=False, round_trip=0.0, rates={})
 OFFER.update(diskless=False, behind_nat=False)
 OFFER.update(processor=Processor())
