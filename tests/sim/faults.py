@@ -612,8 +612,9 @@ def may_finish(world):
         return earlier.state is not State.DONE or not has_caller(earlier)
 
     def has_caller(record):
-        node = record.needs.submitter.node
-        return any(getattr(h.process, "node_id", "") == node for h in hosts)
+        submitter = record.needs.submitter
+        nodes = [getattr(host.process, "node_id", "") for host in hosts]
+        return submitter is None or submitter.node in nodes
 
     def has_software(record):
         submitter = record.needs.submitter
