@@ -77,6 +77,7 @@ class CsvTable(NamedTuple):
     rows: list[list[str]]
     names: dict[str, int]  # the column of each key that is a name
     has_header: bool = True
+    doubt: str = ""  # why it is to be refused, unless a misspelt column explains that
 
 
 class _Row(NamedTuple):
@@ -107,12 +108,13 @@ def read_table(data: bytes, wanted: TableSpec, say: Warn) -> CsvTable:
     is_named = any(column_key(column) in wanted.names for column in columns)
     is_certain = has_header and (is_named or wanted.has_header)
     names = _find_names(columns, wanted) if is_certain else {}
+    doubt = ""
     if not is_named and wanted.has_header is not False:
-        _check_first_row(rows[:SAMPLE_ROWS], start, has_header, wanted)
+        doubt = _doubt_about_first_row(rows[:SAMPLE_ROWS], start, has_header, wanted)
     if has_header:
         body = _without_repeats(body, columns, say)
     cells = [_fill(row, first.line, len(columns)) for row in body]
-    table = CsvTable(columns, cells, names, has_header)
+    table = CsvTable(columns, cells, names, has_header, doubt)
     if separator == NO_SEPARATOR != wanted.separator and has_header and body:
         _check_unsplit([lines[row.line - 1] for row in body[:SAMPLE_ROWS]])
     _check_cells(table, [row.line for row in body], wanted, lines)
@@ -345,10 +347,10 @@ def _looks_like_data(cell: str) -> bool:
     return bool(is_file or _NUMBER.fullmatch(cell) or _DATE_OR_PATH.match(cell))
 
 
-def _check_first_row(
+def _doubt_about_first_row(
     rows: list[_Row], start: int, has_header: bool, wanted: TableSpec
-) -> None:
-    """Refuse a table if nothing shows where its values begin."""
+) -> str:
+    """Return the refusal of a table if nothing shows where its values begin, or ''."""
     first, *below = rows[start:]
     has_gap = not start or first.line > rows[start - 1].line + 1
     has_names = _has_name_above_data(first, below)
@@ -359,12 +361,12 @@ def _check_first_row(
         has_years = _are_years(first) and not all(map(_are_years, below))
         is_clear = begins_with_data and not (has_names or has_years)
     if is_clear:
-        return
+        return ""
     row = listed([quoted(cell) for cell in first.cells], CELLS_SHOWN)
     remedy = "Add --header or --no-header"
     if wanted.has_header:
         remedy = "Remove the lines above the header, or use a column's name"
-    raise TextError(f"has the row {row}, which may be a header or values. {remedy}")
+    return f"has the row {row}, which may be a header or values. {remedy}"
 
 
 def _has_name_above_data(first: _Row, below: list[_Row]) -> bool:

@@ -444,6 +444,8 @@ async def _from_table(call: Call, options: Options, words: Row) -> Values:
     names = unusual_names(" ".join(words), read.columns) if read.has_header else {}
     fields = Fields(len(read.columns), {**names, **read.names})
     command = await _checked_command(call, words, fields, read.columns)
+    if read.doubt:
+        raise UsageError(f"{quoted(path)} {read.doubt}")
     if not read.rows:
         raise UsageError(f"{quoted(path)} has a header, but no rows of values")
     check_count(len(read.rows), quoted(path))

@@ -19,6 +19,8 @@ def read(saved, keys="", encoding="utf-8", **options):
     """Return the rows as "a/b c/d", and the warnings."""
     warnings, wanted = [], TableSpec(keys.split(), **options)
     table = read_table(saved.encode(encoding), wanted, warnings.append)
+    if table.doubt:
+        raise TextError(table.doubt)
     return " ".join("/".join(row) for row in table.rows), warnings
 
 

@@ -132,9 +132,10 @@ def test_a_clear_list_gives_its_values(options, stdin, values):
         ("-n2", b"a b c\n", "xargs -n1"),
         ("--csv -", b"x\ncaf\xe9\n", "--encoding"),
         ("--csv -", b"Ann,Rome\nBob,Oslo\n", "--header or --no-header"),
+        ("--csv - echo {colour}", b"name,color\na,red\n", "Did you mean {color}?"),
         ("--encoding nonsense", b"a\n", "--encoding can't be"),
         ("--encoding ascii", b"\xe9\n", "Correct --encoding"),
     ],
 )
 def test_an_unclear_list_is_refused(options, stdin, advice):
-    assert_refused(advice, *options.split(), "touch {}", stdin=stdin)
+    assert_refused(advice, *options.split(), "touch", stdin=stdin)
