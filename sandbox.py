@@ -52,7 +52,7 @@ from records.features import level_of
 from records.keys import run_order
 from records.needs import Needs
 from records.record import Record
-from records.ways import Way, disk_of_run
+from records.ways import asks_for_nodes_programs, disk_of_run
 
 CLOSE_S = 1.0  # to kill everything and clean up when the node stops
 GATHER_S = 0.02  # a start waits this long to be reported together with its end
@@ -389,7 +389,7 @@ class Sandbox:
             await self.disks.make_room(disk_of_run(record, batch.run.key, node))
         task = await batch.way.prepare()
         binding = task.view.binding if task.view else UNBOUND
-        is_traced = _needs_sigill_detector(record.needs, task)
+        is_traced = _needs_sigill_detector(record.needs)
         if not slots[0].suits(binding, is_traced):
             slots.append(self.supervisor.reserve(binding, is_traced))
             self.supervisor.release(slots.pop(0))
@@ -542,11 +542,12 @@ class Sandbox:
             self._loop.unwatch(fd)
 
 
-def _needs_sigill_detector(needs: Needs, task: PreparedRun) -> bool:
-    """A pool's task has a tracer of its own."""
-    is_full = task.view is not None and task.view.way is Way.FULL
-    is_pool = needs.submitter is not None and needs.submitter.is_pool
-    return is_full and not is_pool and has_older_processor(needs)
+def _needs_sigill_detector(needs: Needs) -> bool:
+    """Nothing gains rights under it, so a node's own programs run without one."""
+    submitter = needs.submitter
+    if submitter is None or submitter.is_pool or not has_older_processor(needs):
+        return False
+    return submitter.serves_views and not asks_for_nodes_programs(needs, submitter)
 
 
 async def _read_output(batch: RunBatch) -> int:

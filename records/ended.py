@@ -21,6 +21,7 @@ TOO_OLD = "its processor is too old for "  # is followed by a program
 TIMED_OUT = "time-out"  # is followed by the limit
 NO_MACHINE = "no machine can run it; "  # begins the cause of a task that is given up
 HALTED = "cancelled by --halt"  # `given_up` of a task that is also deleted
+HAD_WRITTEN = ", after it had written to "
 HOME_IS_GONE = "the directory has been moved or removed"  # ends a delivery's error
 HOME_IS_ABSENT = ", so the directory is absent"  # ends that of one which waits
 WITHDRAWN = (

@@ -26,7 +26,7 @@ from commands.port.call import Call
 from commands.port.terms import SHELL_TERMS, Terms
 from commands.port.wording import counted, listed
 from leoronic.shared.credentials import has_known_name
-from records.ended import CauseKind, classify
+from records.ended import HAD_WRITTEN, CauseKind, classify
 from records.record import Evidence, Record, State, evidence_in
 from records.submitter import Submitter
 from records.ways import Way, asks_for_nodes_programs, way_of
@@ -157,7 +157,7 @@ def _unchecked(core: Core, record: Record) -> str:
     )
     findings = core.scheduler.verdicts.findings(record)
     if "sign" in detail and (findings is None or findings.is_to_check(record)):
-        why = "that could not take it"
+        why = "it could not go there"
     return why and f"It was not checked on {record.adder}, since {why}"
 
 
@@ -188,6 +188,8 @@ def _advice_for_void(
     if has_connected:
         again = "Check what it has sent. To run it on this machine, add: --direct"
         return again + _advice_to_send(evidence.void, SHELL_TERMS)
+    if HAD_WRITTEN in evidence.void:
+        return "Check that file. To run the line in the real directory, add: --direct"
     if classify(evidence.void) is CauseKind.TOO_OLD:
         return f"Use a newer machine, or {reasons.FOR_OLD_PROCESSORS}"
     if not submitter.may_repeat and not submitter.direct:

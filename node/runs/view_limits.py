@@ -19,7 +19,7 @@ from node.contents.filesystem import status_of
 from node.running.interfaces import FinishedRun
 from node.view.directory_index import Scope
 from node.view.places import SCRATCH, is_nodes, is_within_any
-from records.ended import Lack, Void
+from records.ended import HAD_WRITTEN, Lack, Void
 from records.ways import Way
 
 SET_ID_ERROR = re.compile(r"sudo: .*(?:uid|privileges)|\bsu: |must be (?:setuid|suid)")
@@ -62,8 +62,7 @@ def as_last_resort(void: Void, run: FinishedRun, scope: Scope) -> Void:
     written = _written(scope, int((run.at - TICK_S) * 1e9))
     if not written:
         return void
-    after = f"after it had written to {scope.shown_path(written)}"
-    return Void(Lack.VERSION, f"{void.what}, {after}")
+    return Void(Lack.VERSION, void.what + HAD_WRITTEN + scope.shown_path(written))
 
 
 def _written(scope: Scope, since_ns: int) -> str:

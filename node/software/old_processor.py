@@ -6,7 +6,7 @@ A program that is too new for it ends in one of two ways, and either makes the r
 2. It checks the processor itself, and says so on stderr, in words that are never
    translated.
 
-Only a run with its caller's programs gets that tracer.
+A run that asks for the machine's own programs gets no tracer.
 
 The loader's refusal is a mark for a newer level of x86-64; the refusals on stderr are
 those of glibc, Go and NumPy. A SIGILL detector slows starts and signals, but not

@@ -210,7 +210,7 @@ def test_a_failure_counts_if_home_cannot_take_the_task(home):
     assert world.until(lambda: record.state is State.FAILED, patience_s + 3)
     assert begun(world, record.key) == ["b"]
     message = causes.describe(world.node("b"), [record])
-    assert message.endswith("It was not checked on a, since that could not take it")
+    assert message.endswith("It was not checked on a, since it could not go there")
 
 
 def test_a_broken_machine_does_not_use_up_a_job_whose_home_checks_nothing():

@@ -88,10 +88,7 @@ UNCHECKED = "It was not checked on laptop, since "
 @pytest.mark.parametrize(
     "detail, advice",
     [
-        (
-            {"sign": SUSPECT, "blame": runs_on("b")},
-            UNCHECKED + "that could not take it",
-        ),
+        ({"sign": SUSPECT, "blame": runs_on("b")}, UNCHECKED + "it could not go there"),
         ({"connected": True}, UNCHECKED + "it had connected to another machine"),
         ({"cause": TIMED_OUT, "node": "laptop"}, "Allow more with --timeout"),
         ({"node": "laptop"}, ""),

@@ -6,7 +6,6 @@ The workers have only Debian 11's Python. LEORONIC_SEED is added to all seeds.
 import json
 import os
 import random
-import re
 import time
 from contextlib import contextmanager
 
@@ -105,8 +104,7 @@ def test_a_fault_at_any_moment_changes_no_result(fault, seed):
         outcomes = {name: outcome(laptop, name) for name in JOBS}
         assert laptop.check("cat out/{1..4}", top) == "9\n" * 4
         for name, (out, err) in outcomes.items():
-            is_told = re.search("own python3, which differs from yours", err)
-            assert out == locally(laptop, top, name) or is_told, (name, out, err)
+            assert out == locally(laptop, top, name), (name, out, err)
 
 
 @pytest.mark.ci
@@ -123,7 +121,7 @@ def test_tasks_wait_for_the_files_and_the_programs_of_a_caller_that_is_off():
             "own": "your home",
         }
         for name in (*needing_files, "double"):
-            start(laptop, top, name)
+            start(laptop, top, name, options="--programs any")
 
         def safe():
             jobs = json.loads(laptop.call("leoronic_jobs", "--json"))
@@ -144,8 +142,7 @@ def test_tasks_wait_for_the_files_and_the_programs_of_a_caller_that_is_off():
                 await_reason(worker, name, "it needs " + text)
             await_reason(worker, "late", "with: leoronic_release late")
             worker.call("leoronic_release", "late")
-            out, err = outcome(worker, "late")
-            assert err.count("uses its own python3, which differs from yours") == 1
+            out, _ = outcome(worker, "late")
         assert out == locally(laptop, top, "late", "1") * 6 + "(3, 9)\n"
         outputs = {name: outcome(laptop, name)[0] for name in needing_files}
         assert outputs == {name: locally(laptop, top, name) for name in needing_files}
@@ -162,7 +159,7 @@ def test_the_advice_to_switch_off_holds_for_every_type_of_file():
         )
         later = "leoronic_add --at +1h convert 1.jpg x.png; leoronic_cancel last"
         assert b"keep this machine on" in laptop.sh(later, cwd=folder)[2]
-        later = later.replace("convert", "cp")
+        later = later.replace("convert", "--programs any cp")
         assert b"keep this machine on" not in laptop.sh(later, cwd=folder)[2]
 
         line = "leoronic_map --at-most 2 'convert {} small/{}; sleep 2' -- *.jpg *.png"

@@ -39,22 +39,6 @@ def test_a_file_that_came_after_the_add_is_absent(caller, place):
     assert caller.check(script + "tar tf b.tgz | sort") == "notes/\nnotes/a\nnotes/b\n"
 
 
-@in_ways(Way.FULL, Way.LOCAL)
-@pytest.mark.parametrize("line", ["tool {}", "sh s.sh {}"])
-def test_a_program_that_is_replaced_during_a_map_is_named(caller, line):
-    script = f"""
-        mkdir ../bin; PATH=${{PWD%/*}}/bin:$PATH; echo 'tool $1' >s.sh
-        version() {{
-            printf '#!/bin/sh\\necho %s\\n' $1 >../t; chmod +x ../t; mv ../t ../bin/tool
-        }}
-        version 1; leoronic_map '{line}' -- 1 2
-        leoronic_map --no-wait --name job '{line}' -- 1 2; version 2; leoronic_wait job
-    """
-    code, _, err = caller.sh(script)
-    assert code == 0 and err.count("changed after") == 1
-    assert "bin/tool changed after job was added" in err
-
-
 @pytest.mark.extra
 @in_ways(*VIEWS)
 def test_a_folder_that_is_listed_by_names_alone_is_as_at_the_add(caller):

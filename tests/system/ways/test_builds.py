@@ -1,5 +1,7 @@
 """Builds whose compiler is `leoronic run gcc` give what local builds give."""
 
+import re
+
 import pytest
 
 from records.ways import Way
@@ -49,7 +51,10 @@ def test_make_follows_generated_and_edited_headers(caller):
     assert sums == caller.check("rm *.o* *.d* program*; make -s; cksum *.o *.d program")
 
     _, _, local = caller.sh("echo 'int a = ;' >a.c; make -s CC=gcc")
-    assert caller.sh(make) == (2, "", local) and "error" in local
+    code, out, err = caller.sh(make)
+    unchecked = r"leoronic: .* It was not checked on .*\n"  # Its machine is drained.
+    assert (code, out, re.sub(unchecked, "", err)) == (2, "", local)
+    assert "error" in local
     assert caller.sh("make -q")[0] == 1
 
 
@@ -152,7 +157,8 @@ def test_a_set_id_program_in_a_source_keeps_no_build_at_home(caller):
     (caller.folder / "a.c").write_text('char *a = "/usr/bin/passwd";\n')
     assert caller.check("leoronic_run make -s a.o; ls") == "a.c\na.o\n"
     script = "mkdir ../bin; cp /bin/true ../bin/mine; PATH=${PWD%/*}/bin:$PATH\n"
-    assert "set-id" in caller.sh(script + "leoronic_run --dry-run 'mine; passwd'")[2]
+    told = caller.sh(script + "leoronic_run --dry-run 'mine; passwd'")[2]
+    assert f"{caller.node.address} in a plain workspace" in told
 
 
 @in_ways(Way.PLAIN, Way.DIRECTORY)

@@ -43,7 +43,7 @@ def tools(caller):
 @with_callers_programs
 @pytest.mark.parametrize("right", ["set-gid", "capability"])
 def test_a_script_gets_the_rights_of_a_program(caller, tools, right):
-    caller.expect_ways(Way.PLAIN)
+    caller.expect_ways(Way.DIRECT)
     program, secret = shutil.copy("/bin/cat", str(tools / "peek")), tools / "secret"
     secret.write_text("1\n")
     secret.chmod(0o640)

@@ -63,7 +63,7 @@ def test_a_refusal_on_stderr_is_void_and_other_failures_are_suspect(caller):
     code, _, err = caller.sh(f"leoronic_run --retries 0 '{line}'")
     assert code == 132 and "too old for NumPy" in err, err
     code, _, err = caller.sh("leoronic_run 'exit 3'")
-    assert code == 3 and "The cause may be an older processor" in err, err
+    assert code == 3 and "It was not checked on" in err, err
 
 
 @in_ways(Way.FULL)

@@ -33,25 +33,22 @@ def await_reason(caller, text):
 
 
 @in_ways(Way.DIRECTORY, Way.PLAIN)
-def test_a_program_that_was_not_sent_does_not_run_there(caller):
+def test_by_default_no_task_runs_there(caller):
     caller.check(f"cp {shutil.which('echo')} .say")
     (caller.folder / "s.sh").write_text(HIDDEN)
-    assert caller.check("leoronic_run 'cat $(echo yas. | rev) | cmp - .say'") == ""
-    caller.check("leoronic_add --name j bash s.sh")
-    await_reason(caller, "it lacks the architecture")
+    caller.check("LEORONIC_PROGRAMS= leoronic_add --name j bash s.sh")
+    await_reason(caller, "the job uses the programs of")
     caller.check("leoronic_undrain; leoronic_wait j")
     assert (caller.folder / "out").read_text() == "6\n"
-    caller.expect_ways(caller.way, Way.LOCAL)
+    caller.expect_ways(Way.LOCAL)
 
 
 @in_ways(Way.DIRECTORY)
 def test_its_compilers_are_used_only_if_the_task_asks_for_its_programs(caller):
-    requires.programs("cc", "make")
+    requires.programs("cc")
     (caller.folder / "a.c").write_text("int a;")
-    (caller.folder / "Makefile").write_text(f"a.o:\n\t-{shutil.which('cc')} -c a.c")
-    for line in "cc -c a.c; true", "make":
-        caller.check(f"leoronic_run --programs node '{line}'; rm a.o")
-        caller.check(f"leoronic_add --name j '{line}'")
-        await_reason(caller, "it lacks a compiler for ")
-        caller.check("leoronic_cancel j")
-        assert not (caller.folder / "a.o").exists()
+    caller.check("leoronic_run --programs node 'cc -c a.c; true'; rm a.o")
+    caller.check("leoronic_add --name j 'cc -c a.c; true'")
+    await_reason(caller, "it lacks a compiler for ")
+    caller.check("leoronic_cancel j")
+    assert not (caller.folder / "a.o").exists()

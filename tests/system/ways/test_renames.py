@@ -77,19 +77,17 @@ def test_a_name_crosses_the_border_of_the_directory(caller, line):
 @pytest.mark.parametrize(
     "code, result",
     [
-        ('open F, ">$ENV{T}"; rename $ENV{T}, "r"; print F "late"', "r"),
+        ('$t = "$ENV{PWD}.t"; open F, ">$t"; rename $t, "r"; print F "late"', "r"),
         (
             'chdir ".none"; rename "$ENV{PWD}/.none", "$ENV{PWD}/n"; `echo -n late >r`',
             "n/r",
         ),
     ],
 )
-def test_a_file_in_use_is_renamed_in_a_plain_workspace(caller, code, result):
-    caller.expect_ways(Way.PLAIN)
+def test_a_file_in_use_is_renamed_in_a_direct_run(caller, code, result):
+    caller.expect_ways(Way.DIRECT)
     (caller.folder / "s.pl").write_text(code)
-    # That is on one disk with the workspace.
-    env = {"T": f"{caller.worker.directory}/t"}
-    code, _, err = caller.sh(FILES + "leoronic_run perl s.pl", env=env)
+    code, _, err = caller.sh(FILES + "leoronic_run perl s.pl")
     assert (code, (caller.folder / result).read_text()) == (0, "late"), err
     assert "which a view cannot do" in err
 
@@ -115,8 +113,10 @@ def test_a_refusal_concerns_one_of_many_short_tasks(caller):
     line = 'rename "../old", "new" if {} == 40'
     script = f"touch ../old; sleep 0.1; leoronic_map {PERL % line} -- {{1..80}}"
     code, _, err = caller.sh(script)
-    assert code == 1 and "1 of 80 tasks failed" in err, err
-    assert "Run it from a directory that contains all its files" in err
+    assert code == 0 and "the job ran directly" in err, err
+    assert caller.check("ls . ..") == ".:\nnew\n\n..:\nwork\n"
+    assert Way.DIRECT in caller.ways_used()
+    caller.expect_ways(*caller.ways_used())
 
 
 @in_ways(Way.LOCAL)
@@ -140,6 +140,6 @@ def test_a_node_under_another_seccomp_listener_renames_without_a_view(tmp_path):
         code, _, err = node.sh(FILES + "leoronic_run --mirror perl s.pl", cwd=folder)
         (tmp_path / "above").write_text("seen")
         needs_view = node.sh("leoronic_run perl -pe1 ../above", cwd=folder)
-    assert needs_view[:2] == (0, b"seen") and b"cannot rename" in needs_view[2]
+    assert needs_view[:2] == (0, b"seen")
     assert (code, (folder / "new/e/ro/b").read_text()) == (0, "b\n"), err
     assert not (folder / ".d").exists() and not (folder / ".full/x").exists()

@@ -297,7 +297,7 @@ def test_a_failure_counts_at_once_if_the_callers_machine_is_drained(cluster):
         f"leoronic_drain; leoronic_map {shlex.quote(PICKY)} -- 1; code=$?; "
         "leoronic_undrain; exit $code"
     )
-    assert code == 1 and "not checked on laptop, since that could not take it" in err
+    assert code == 1 and "not checked on laptop, since it could not go there" in err
 
 
 def test_a_failure_that_the_system_causes_is_checked_and_costs_only_a_message(cluster):

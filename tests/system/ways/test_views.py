@@ -171,22 +171,12 @@ def test_a_name_that_a_closed_folder_lacks_is_absent(caller, work):
     assert code == 0 and "dropped" not in err, err
 
 
-def test_no_file_is_removed_for_an_access_time_that_the_task_cannot_know(caller):
-    caller.check("mkdir d; echo a | tee d/a >.b; touch -d @5 d/a .b")
-    code, _, err = caller.sh("leoronic_run --mirror 'find d -atime +30 -delete'")
-    assert code == 0 and "--mirror will remove nothing" in err, err
-    caller.check("leoronic_run --mirror 'ls -lu d >list'; test -s list")
-    for call in (
-        "run --mirror 'find d -amin -30 -delete; touch new'",
-        "map --mirror 'stat -c %X {}; mv {} moved' -- d/a",
-    ):
-        code, _, err = caller.sh("leoronic " + call)
-        assert code == 1 and "--mirror could remove the wrong files" in err, err
-    caller.check("ls new moved d/a")
-    (caller.folder / "s").write_text("unlink grep { (stat)[8] < 9 } qw(d/a .b)")
-    caller.check("cat d/a .b; leoronic_run --mirror perl s; ls d/a .b")
-    code, _, err = caller.sh("leoronic_run find d -amin +30")
-    assert code == 0 and "their own access times" in err
+def test_a_line_that_uses_access_times_has_the_real_ones(caller):
+    caller.check("mkdir d; echo a | tee d/a d/new >.b; touch -d @5 d/a .b")
+    caller.check("leoronic_undrain; leoronic_run 'find d -atime +30 -delete'")
+    (caller.folder / "s").write_text("unlink grep { (stat)[8] < 9 } qw(d/new .b)")
+    assert caller.check("leoronic_run perl s; find -type f | sort") == "./d/new\n./s\n"
+    caller.expect_ways(Way.DIRECT)
 
 
 def test_the_directory_is_one_file_system(caller):
