@@ -69,9 +69,11 @@ def test_a_refusal_on_stderr_is_void_and_other_failures_are_suspect(caller):
 @in_ways(Way.FULL)
 def test_sigill_among_short_tasks_fails_only_its_own(caller):
     (caller.folder / "job").write_text("[ $1 != 37 ] || kill -ILL $$; echo $1")
-    code, out, err = caller.sh("leoronic_map --retries 0 'sh job {} | cat' ::: {1..60}")
+    call = "leoronic_map --programs any --retries 0 'sh job {} | cat' ::: {1..60}"
+    code, out, err = caller.sh(call)
     assert out.split() == [str(n) for n in range(1, 61) if n != 37]
     assert code == 1 and "[37]" in err and "too old" in err, err
+    caller.expect_ways(Way.FULL, *caller.ways_used() & {Way.DIRECTORY})
 
 
 @in_ways(Way.PLAIN)
