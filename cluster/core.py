@@ -353,7 +353,7 @@ class Core(Node):
         self._halted.on_change(record, new)
         self._follow_runs(record)
         self._pass_on_outputs(record, old)
-        if new in UNFINISHED and old not in UNFINISHED:
+        if new in UNFINISHED and old not in UNFINISHED and not record.needs.keeper:
             for file in record.needs.files:
                 if file.digest not in self.local_contents.files and not is_large(file):
                     self.emit(Want(file.digest, file.size, self.replicas.source, True))
@@ -367,10 +367,9 @@ class Core(Node):
             if run.worker == self.me.writer and run.phase < FINAL:
                 self.executor.changed.add(record.key)
             elif source in self.members.links:
-                for size, digest in run.outputs:
-                    if size <= SMALL_BYTES:
-                        may_wait = self._is_bystander(self.me.node_id, record)
-                        self.emit(Want(digest, size, source, False, may_wait))
+                for size, digest in run.spread_outputs:
+                    may_wait = self._is_bystander(self.me.node_id, record)
+                    self.emit(Want(digest, size, source, False, may_wait))
 
     def _pass_on_outputs(self, record: Record, old: State | None) -> None:
         """Have the outputs travel with an end that this node or its ghost reports."""
@@ -490,7 +489,7 @@ class Core(Node):
         `wait_for_peer`, the answer only says that the tasks are on this disk.
         """
         adding = AddProgress()
-        files = {file for task in tasks for file in task.needs.files}
+        files = {f for task in tasks if not task.needs.keeper for f in task.needs.files}
         for file in {f for task in tasks if not task.origin for f in task.needs.files}:
             if not is_in_place(file.digest):  # That may be on a ghost's machine.
                 self.local_contents.on_stored(file.digest, file.size)
@@ -579,6 +578,8 @@ class Core(Node):
 
     def missing_files(self, record: Record) -> list[File]:
         """Return a task's inputs that neither this node nor a known holder has."""
+        if record.state in UNFINISHED and record.needs.keeper in self.members.links:
+            return []
         files = dict.fromkeys([*record.needs.files, *self.inputs.large_of(record)])
         elsewhere = (
             file for file in files if file.digest not in self.local_contents.files
@@ -649,6 +650,13 @@ class Core(Node):
     def on_result_lost(self, key: str, run_key: str) -> None:
         """Run a finished task again, because no node has what that run produced."""
         self.on_delivery(key, run_key, Delivery.LOST)
+
+    def on_result_missed(self, key: str, run_key: str) -> None:
+        """Like `on_result_lost`, unless the result is with a caller that is away."""
+        record = self.queue.records.get(key)
+        run = record.runs.get(run_key) if record else None
+        if record and run and (not run.is_at_home or self.scheduler.caller_of(record)):
+            self.on_result_lost(key, run_key)
 
     def _local_node(self, home: str) -> str | None:
         """Return the node that a home means now, if it is this one or its ghost."""

@@ -199,7 +199,8 @@ class GhostCore(Node):
         needed: set[str] = set()
         for record in self.queue.records.values():
             if record.state in UNFINISHED:
-                needed.update(file.digest for file in record.needs.files)
+                files = *record.needs.files, record.needs.nearby
+                needed.update(file.digest for file in files if file)
             for run in self._ends(record):
                 if record.key in self.untold:
                     needed.update(content.digest for content in run.outputs)

@@ -141,6 +141,7 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "err": _content,
     "left": _content,
     "large": many(parse_file, 1000),
+    "home": flag,
     "borrowed": flag,
     "cpu": real,
     "peak": NUMBER,

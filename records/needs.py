@@ -36,9 +36,11 @@ from records.noted_disks import Disks, parse_disks
 from records.submitter import (
     CATALOG_NAME,
     DIRECTORY_NAME,
+    GIVEN_NAME,
     IN_TURN,
     MINE,
     MISSES_MAX,
+    NEARBY_NAME,
     NODE,
     REQUIREMENTS_MAX,
     SIDE_BY_SIDE,
@@ -52,7 +54,8 @@ from records.targets import TARGETS_MAX, OutsideTarget, Sharing
 # in the task's directory.
 PROFILE_NAMES = (CATALOG_NAME, VARIABLES_NAME, DIRECTORY_NAME)
 MANIFEST_NAME = "(inputs)"  # stands in `Needs.files` where a file's name would
-_JOB_FILES = MANIFEST_NAME, *PROFILE_NAMES  # Many tasks have the same.
+_JOB_FILES = MANIFEST_NAME, NEARBY_NAME, *PROFILE_NAMES  # Many tasks have the same.
+_SHOWN_KINDS = {GIVEN_NAME: "variables", NEARBY_NAME: "files"}
 
 
 class File(NamedTuple):
@@ -66,8 +69,9 @@ class File(NamedTuple):
     @property
     def shown(self) -> str:
         """What messages call it."""
-        if self.name in PROFILE_NAMES:
-            return f"the list of the caller's {self.name.lstrip('/')}"
+        if self.name.startswith("//"):
+            kind = _SHOWN_KINDS.get(self.name, self.name.lstrip("/"))
+            return f"the list of the caller's {kind}"
         return self.name
 
 
@@ -83,7 +87,9 @@ class Workspace(NamedTuple):
 
     layers: tuple[Layer, ...] = ()
     stdin: str = ""  # the digest of its standard input, one of `Needs.files`
-    env: tuple[str, ...] = ()  # NAME=VALUE
+    env: tuple[
+        str, ...
+    ] = ()  # NAME=VALUE, or NAME if the file GIVEN_NAME has the values
     # Paths and patterns that the command names. If some match results of the tasks that
     # it runs after, it receives only those; otherwise it receives all of them.
     named: tuple[str, ...] = ()
@@ -160,6 +166,12 @@ class Needs(NamedTuple):
     is_nested: bool = False
     # The caller's standard input was not sent, so the task fails if it reads its own.
     lacks_input: bool = False
+    # If the task ends with its caller: the id of the comrade that has added it. Only a
+    # node that runs the task copies its inputs from there (D26).
+    keeper: str = ""
+    # The manifest of the small files that the task does not name. It stays on the
+    # caller's node, unless a plain workspace fetches it (D26).
+    nearby: File | None = None
 
     @property
     def common(self) -> Needs:
@@ -495,6 +507,8 @@ NEEDS: dict[str, tuple[str, Parser[object]]] = {  # field of Needs -> JSON name,
     "programs": ("prog", many(parse_path, PROGRAMS_MAX)),
     "is_nested": ("nested", flag),
     "lacks_input": ("unsent", flag),
+    "keeper": ("keeper", text_to(100)),
+    "nearby": ("near", parse_file),
 }
 _NEEDS_IN_ORDER = dict(NEEDS[field] for field in Needs._fields)
 _USUAL_NEEDS: dict[str, object] = dict(zip(_NEEDS_IN_ORDER, NO_NEEDS))

@@ -155,6 +155,7 @@ class Detail(TypedDict, total=False):
     err: Content
     left: Content  # the manifest of its results
     large: tuple[File, ...]  # the contents that this manifest refers to, by path
+    home: bool  # it has ended on its caller's node
     borrowed: bool  # its worker is a pilot; the gateway sets this, not the pilot
     cpu: float  # seconds of processor time
     peak: int  # bytes of memory
@@ -313,6 +314,20 @@ class Run(NamedTuple):
         """All contents that it produced: what it printed, and its results."""
         printed = self.detail.get("out", NO_CONTENT), self.detail.get("err", NO_CONTENT)
         return [content for content in printed if content.digest] + self.results
+
+    @property
+    def is_at_home(self) -> bool:
+        """Whether its outputs leave its node only when they are read elsewhere.
+
+        It may have used a secret or a private file there (D26).
+        """
+        return "home" in self.detail
+
+    @property
+    def spread_outputs(self) -> list[Content]:
+        """Those of its outputs that are copied to every comrade at once."""
+        outputs = () if self.is_at_home else self.outputs
+        return [content for content in outputs if content.size <= SMALL_BYTES]
 
 
 class Restrictions(NamedTuple):

@@ -38,6 +38,8 @@ USUAL, MINE, ANY, NODE = "usual", "mine", "", "node"
 IN_TURN, SIDE_BY_SIDE = "turn", "side"
 # These stand in `Needs.files` where a file's name would. No path has two slashes.
 VARIABLES_NAME = "//variables"
+GIVEN_NAME = "//given"  # the values of --env, if the record has only their names
+NEARBY_NAME = "//nearby"  # a manifest that lists `Needs.nearby`, without the bytes
 CATALOG_NAME = "//programs"  # only in formats up to 7; nothing reads it
 DIRECTORY_NAME = "//files"  # see node/view/directory_index.py
 SAME_FILE = "//"  # in `paths`: a likeness.place_of follows, so no other file will do

@@ -99,7 +99,7 @@ class NodeFiles:
             if self._has_queue:
                 locator = ResultLocator(self._core)
                 queue = ChainQueue(
-                    locator.locate, locator.is_behind, self._core.on_result_lost
+                    locator.locate, locator.is_behind, self._core.on_result_missed
                 )
             chains = EarlierResults(self._owner.streams, self._owner.files, queue)
             self._reusable = ReusableWorkspaces(self.runs, chains)

@@ -77,6 +77,15 @@ class InputDemand:
                 self._large[record.key] = large
         return large
 
+    def spared_of(self, record: Record) -> tuple[File, ...]:
+        """Return the large inputs that may be copied as a precaution (D26)."""
+        large = () if record.needs.keeper else self.large_of(record)
+        if record.key not in self._inherited:
+            return large
+        staying = self._chains.inheritance(parents_of(record)).staying
+        own = record.needs.files
+        return tuple(f for f in large if f.digest not in staying or f in own)
+
     def of_job(self, record: Record) -> JobInputs:
         """Return the large inputs of a task's job, or its own if it has no label."""
         if record.label:
@@ -91,10 +100,10 @@ class InputDemand:
         if not record.needs.files and record.needs.workspace is None:
             return
         if new in UNFINISHED and old not in UNFINISHED:
-            self._acquire(record, record.needs.files)
+            self._acquire(record, _own_inputs(record))
         elif old in UNFINISHED and new not in UNFINISHED:
             inherited = self._inherited.pop(record.key, ())
-            self._release(record, [*record.needs.files, *inherited])
+            self._release(record, [*_own_inputs(record), *inherited])
         if new is State.RUNNING and old is not new:
             self.inherit(record)
         for digest in record.needs.data.divisible:
@@ -194,6 +203,12 @@ class InputDemand:
         if is_large(File("", digest, size, 0)):
             for label, count in uses.items():
                 self.jobs[label].move(before, after, size, count)
+
+
+def _own_inputs(record: Record) -> tuple[File, ...]:
+    """The small files nearby must stay stored, but no copy of them is planned."""
+    files, nearby = record.needs.files, record.needs.nearby
+    return (*files, nearby._replace(size=0)) if nearby else files
 
 
 def _resized(file: File, shared: _SharedInput) -> File:

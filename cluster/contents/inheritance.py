@@ -45,6 +45,7 @@ class InheritedResult(NamedTuple):
     ended: float | None
     is_untrusted: bool
     may_write_outside: bool
+    is_at_home: bool  # see Run
 
 
 def parents_of(record: Record) -> Parents:
@@ -95,6 +96,10 @@ class Inheritance:
                 path = path.rpartition("/")[0]
         self._paths = sorted(self._below)
         self._makers: dict[str, str] = {}
+        at_home = [result for result in results if result.is_at_home]
+        # The contents that leave their node only for a run.
+        self.staying = {file.digest for result in at_home for file in result.large}
+        self.staying.update(result.left.digest for result in at_home)
 
     @property
     def makers(self) -> dict[str, str]:
@@ -285,4 +290,5 @@ def _result_of(record: Record) -> InheritedResult | None:
         ended=run.detail.get("end"),
         is_untrusted=run.is_untrusted,
         may_write_outside=may_write_outside(run),
+        is_at_home=run.is_at_home,
     )

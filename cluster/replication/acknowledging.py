@@ -301,7 +301,7 @@ class Acknowledger:
         """
         if record.state not in UNFINISHED:
             return True
-        if record.needs.data.unlisted_bytes:
+        if record.needs.data.unlisted_bytes or record.needs.keeper:
             return False
         synced = (box for box in self._replicas.keepers(in_memory) if box.was_equal)
         if all(box.lacks(record.key) for box in synced):

@@ -19,7 +19,8 @@ A ghost is a peer that lacks only the tasks that it runs. It uses this class too
 its clairvoyant as the only peer.
 
 D1   The small outputs of a run that has ended here precede its end on each link.
-     Otherwise a power cut would leave a finished task whose output no node has.
+     Otherwise a power cut would leave a finished task whose output no node has. Those
+     of a run on its caller's node stay there (D26).
 D2   A grant by this process to itself or to its ghosts takes effect once another
      comrade knows of it. Otherwise nobody would, if this process died.
 D10  `keep` calls back once tasks are on this disk and on another comrade's, or when no
@@ -41,7 +42,7 @@ from cluster.owner import Owner
 from cluster.replication.outbox import COMPARE, Entries, Outbox
 from cluster.replication.persistence import Persistence
 from records.hashtree import FAN
-from records.record import SMALL_BYTES, Record, Run
+from records.record import Record, Run
 from taskqueue import Queue
 
 WINDOW, BULK_WINDOW = 8, 3  # unanswered frames to one peer
@@ -165,7 +166,7 @@ class Replication:
 
     def send_outputs(self, key: str, run: Run) -> None:
         """After `on_change`: send the comrades a run's small outputs before its end."""
-        small = [output for output in run.outputs if output.size <= SMALL_BYTES]
+        small = run.spread_outputs
         for box in self.comrades if small else ():
             box.put_ahead(key, small)
 

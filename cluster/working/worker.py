@@ -275,7 +275,7 @@ class RunKeeper:
             lacked = [f for f in lacked if f.digest not in record.needs.data.divisible]
         if not node_properties.is_trusted(self.offer):  # It gets no variables.
             lacked = [file for file in lacked if file.name != VARIABLES_NAME]
-        if lacked and not why and self._await_files(lacked):
+        if lacked and not why and self._await_files(lacked, record.needs.keeper):
             why = NO_FILE
         if why:
             self._saved.pop(run_key, None)
@@ -403,12 +403,12 @@ class RunKeeper:
             self._holders.update({(name, index): run_key for index in indices})
         return units
 
-    def _await_files(self, lacked: list[File]) -> bool:
+    def _await_files(self, lacked: list[File], source: str) -> bool:
         """Ask for inputs; return whether they are late, and tell the leader if so."""
         for file in lacked:
             if file.digest not in self._lacked:
                 self._lacked[file.digest] = self._owner.now
-                self._owner.emit(Want(file.digest, file.size, "", True))
+                self._owner.emit(Want(file.digest, file.size, source, True))
         is_due = self._owner.is_due
         late = [file for file in lacked if is_due(self._lacked[file.digest] + FILE_S)]
         if late:
@@ -551,9 +551,18 @@ class RunKeeper:
                 self._proven_jobs.append(record.label)
             if verdict.cause:
                 end = end._replace(cause=verdict.cause, exit=verdict.exit or end.exit)
-            fields = zip(end._fields, end)
-            detail = {k: v for k, v in fields if v is not None and k not in UNRECORDED}
+            detail = self._detail_of(end, record)
             self._advance(key, end.run, Phase.ENDED, **detail, **evidence)
+
+    def _detail_of(self, end: Ended, record: Record | None) -> dict[str, object]:
+        fields = zip(end._fields, end)
+        detail: dict[str, object] = {
+            k: v for k, v in fields if v is not None and k not in UNRECORDED
+        }
+        submitter = record.needs.submitter if record else None
+        if submitter and submitter.node == self.offer["lasting_id"]:
+            detail["home"] = True
+        return detail
 
     def _on_freed(self, memory: int) -> None:
         if self._checked or memory >= MUCH_MEMORY:  # A run may make a condition true.

@@ -71,7 +71,7 @@ def as_retry(core: Core, task: NewTask, previous: Record) -> NewTask:
     name = next(name for name in names if name not in core.queue.names)
     if not is_name(name):  # It has become too long, so an id is generated.
         name = ""
-    task = task._replace(needs=task.needs._replace(start=None))
+    task = task._replace(needs=task.needs._replace(start=None, keeper=""))
     return task._replace(name=name, label=previous.label, origin=previous.root)
 
 

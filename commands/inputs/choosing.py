@@ -38,6 +38,7 @@ from leoronic.shared.tree import Outside, Tree, view_root
 from node.software.probing import find_program
 from node.workspace.snapshot import Inputs
 from records.compat import NamedTuple
+from records.needs import File
 from records.noted_disks import Disks
 
 
@@ -111,7 +112,7 @@ def _answer(
         inputs=stored.first_batch,
         indexes=plan.indexes,
         size=stored.size,
-        small_files=[p for p in plan.small_files if os.path.isfile(tree.full(p))],
+        small_files=list(plan.nearby),
         versions=stored.versions if request.wants_versions else {},
         variables_read={**code.variables, **plan.read_by_others},
         chosen_at=chosen_at,
@@ -121,6 +122,7 @@ def _answer(
         logs=own_logs.logs_of(request.shell_pid),
         targets=plan.finish_targets(site.state) if has_targets else (),
         disks=disks,
+        nearby=stored.nearby,
     )
     yield from stored.later_batches
     return disks
@@ -135,6 +137,7 @@ class _Stored(NamedTuple):
     size: int  # of all files, in bytes
     versions: Mapping[str, str]  # by path
     copies: CopyPlan
+    nearby: File | None = None  # see Needs
 
 
 def _store(
@@ -157,6 +160,7 @@ def _store(
         size=snapshot.size,
         versions=snapshot.versions,
         copies=copies,
+        nearby=snapshot.nearby,
     )
 
 

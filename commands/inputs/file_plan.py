@@ -87,6 +87,7 @@ class FilePlan:
         self._rows = request.chosen_rows
         self.portion = range(0)  # of those
         self.small_files: set[str] = set()
+        self.nearby: set[str] = set()  # those of them that are files
         self._has_small_files = False
         self._was_large = False  # in an earlier portion
         self._earlier_bytes = 0  # of the own files in earlier portions
@@ -128,6 +129,17 @@ class FilePlan:
             named = set(self._shared.paths).union(*(part.paths for part in self.parts))
             self._selector.add_small_files(self._shared, self._value_paths())
             self.small_files = self._shared.paths.keys() - named
+            full = self._tree.full
+            self.nearby = {p for p in self.small_files if os.path.isfile(full(p))}
+
+    @property
+    def unnamed(self) -> set[str]:
+        """The stored files that leave only for a run that reads them, or for a copy.
+
+        Those in another task's view end with that task, so they are all sent.
+        """
+        is_guarded = self._request.shell and not view_root(self._tree.top)
+        return self.nearby if is_guarded else set()
 
     @property
     def share(self) -> float:
@@ -181,7 +193,7 @@ class FilePlan:
         return Claims(
             outside=self._selector.named_outside,
             share=self.share,
-            sent=sent,
+            sent=sent - self.unnamed,
             unignored=too_large | self._selector.unsent_folders,
             unlisted=self._request.variables.get(UNLISTED, ""),
             consent=self.privacy.consent,
@@ -292,6 +304,7 @@ class FilePlan:
         snapshot = Snapshot(
             site.contents, tree.top, tree.followed, self.small_files, reach
         )
+        snapshot.unnamed = self.unnamed
         if self._snapshot is not None:
             snapshot.reuse_shared(self._snapshot, lists[0])
         self._snapshot = snapshot

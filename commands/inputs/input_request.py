@@ -90,7 +90,7 @@ class ChosenInputs(NamedTuple):
     inputs: list[Inputs]  # for each part that is stored so far, with the shared one
     indexes: Sequence[int]  # for each row, into `parts` and `inputs`
     size: int  # of all files, in bytes
-    small_files: Sequence[str]  # sent only because the command runs code
+    small_files: Sequence[str]  # stored only because the command runs code
     versions: Mapping[str, str]  # by path, if the request asked for them
     variables_read: Mapping[str, str]  # variable -> a sent file whose code reads it
     chosen_at: float  # by the wall clock of the caller's machine
@@ -101,6 +101,7 @@ class ChosenInputs(NamedTuple):
     targets: Sequence[Sequence[OutsideTarget]] = ()  # by row, if any row has some
     outside_results: Collection[str] = ()  # the paths of those that are results
     disks: Disks = ()
+    nearby: File | None = None  # see Needs
 
 
 def parse_reply(fields: Json) -> ChosenInputs:
@@ -119,6 +120,7 @@ def parse_reply(fields: Json) -> ChosenInputs:
     reply = reply._replace(
         copies=CopyPlan(*reply.copies), disks=parse_disks(reply.disks)
     )
+    reply = reply._replace(nearby=File(*reply.nearby) if reply.nearby else None)
     shared = _parse_part(reply.shared)
     parts = list(map(_parse_part, reply.parts))
     return reply._replace(shared=shared, parts=parts, inputs=parse_inputs(reply.inputs))

@@ -39,7 +39,7 @@ from records.needs import (
     Workspace,
 )
 from records.record import NewTask
-from records.submitter import Submitter
+from records.submitter import GIVEN_NAME, Submitter
 from records.targets import OutsideTarget
 from records.ways import asks_for_nodes_programs
 
@@ -396,12 +396,16 @@ def with_inputs(needs: Needs, recipe: Recipe, reply: ChosenInputs, index: int) -
         recipe=recipe._replace(files=names, logs=reply.logs).encode(),
     )
     files = [file for file in needs.files if file.digest == workspace.stdin][:1]
-    files += [file for file in needs.files if file.name in PROFILE_NAMES]
+    files += [file for file in needs.files if file.name in (*PROFILE_NAMES, GIVEN_NAME)]
     divisible = (f.digest for f in stored.files if f.name in reply.copies.divisible)
     is_large = reply.copies.is_large or needs.piece is not None
     data = LargeData(is_large, tuple(divisible), stored.unlisted_bytes)
     needs = needs._replace(
-        files=(*stored.files, *files), workspace=workspace, data=data, disks=reply.disks
+        files=(*stored.files, *files),
+        workspace=workspace,
+        data=data,
+        disks=reply.disks,
+        nearby=reply.nearby,
     )
     if needs.targets:  # It is a retry.
         results = reply.outside_results

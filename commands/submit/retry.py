@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import Iterable, Sequence
+from typing import Iterable, Mapping, Sequence
 
 from cluster.scheduling.jobs.halting import is_halted, mark_for_call
 from commands.adding import enqueue
@@ -30,7 +30,7 @@ from records.digests import is_in_place
 from records.ended import INPUT_CHANGED
 from records.needs import File, Needs, Workspace
 from records.record import UNFINISHED, NewTask, Record, State
-from records.submitter import VARIABLES_NAME, Submitter
+from records.submitter import GIVEN_NAME, VARIABLES_NAME, Submitter
 
 WORDS_MAX = 3  # in the advice; a wait without any covers all that the shell has added
 _UNSUCCESSFUL = State.FAILED, State.DELETED
@@ -44,6 +44,7 @@ class _Group(NamedTuple):
     no_send: bool
     sends: tuple[str, ...]
     env: tuple[str, ...]
+    given: File | None  # see Workspace.env
     submitter: Submitter | None
     variables: File | None
     is_grouped: bool  # see Recipe
@@ -258,6 +259,7 @@ async def _read_inputs(call: Call, records: list[Record]) -> dict[str, Needs]:
                 no_send=recipe.no_send,
                 sends=sends,
                 env=env,
+                given=record.needs.file(GIVEN_NAME),
                 submitter=submitter,
                 variables=record.needs.file(VARIABLES_NAME),
                 is_grouped=recipe.is_grouped,
@@ -280,11 +282,7 @@ async def _renew(
 ) -> list[str]:
     """Put the new needs of some tasks into `renewed`; return the changed files."""
     queue = call.core.queue
-    node, _, directory = group.home.partition(":")
-    caller = call.core.scheduler.caller_of(records[0])
-    if caller and node not in call.core.members.present.values():
-        node = caller.node_id  # A ghost has a new id after each start.
-    node = "" if node == call.core.me.node_id else node
+    node = _node_with_files(call, records[0])
     is_map = any(record.value for record in records)
     keys = queue.labels.get(group.label, ()) if is_map else ()
     other_values = list({r.needs.piece.name for r in records if r.needs.piece})
@@ -292,12 +290,12 @@ async def _renew(
         other_values += values_of(record)
         await call.checkpoint()
     request = InputRequest(
-        directory=directory,
+        directory=records[0].home.directory,
         commands=[record.command for record in records],
         rows=list(map(values_of, records)),
         sends=group.sends,
         no_send=group.no_send,
-        variables=dict(text.split("=", 1) for text in group.env),
+        variables=await _given_variables(call, group),
         other_values=other_values,
         has_after=any(record.needs.after for record in records),
         wants_versions=True,
@@ -336,6 +334,22 @@ async def _renew(
     return changed
 
 
+def _node_with_files(call: Call, record: Record) -> str:
+    """Return the node that has a task's directory; '' for this one."""
+    core = call.core
+    node = record.home.node
+    caller = core.scheduler.caller_of(record)
+    if caller and node not in core.members.present.values():
+        node = caller.node_id  # A ghost has a new id after each start.
+    return "" if node == core.me.node_id else node
+
+
+async def _given_variables(call: Call, group: _Group) -> Mapping[str, str]:
+    if group.given:
+        return await _stored_values(call, group.given)
+    return dict(text.split("=", 1) for text in group.env)
+
+
 def _copying(records: list[Record]) -> Copying:
     for needs in (record.needs for record in records):
         others = tuple(set(needs.files) - {needs.piece})
@@ -352,12 +366,16 @@ async def _stored_shell(call: Call, group: _Group, record: Record) -> Shell | No
     shell = Shell(staying=group.submitter.staying)
     if file is None:
         return shell
+    values = await _stored_values(call, file)
+    referred = variables.referred_by(record.command, values)
+    return shell._replace(variables=values, referred=referred)
+
+
+async def _stored_values(call: Call, file: File) -> Mapping[str, str]:
     path = await call.role.files.find(file.digest, file.size, "", True)
     try:
         if not isinstance(path, str):
             raise OSError
-        values = (await call.in_thread(profile.read_variables, path)).values
+        return (await call.in_thread(profile.read_variables, path)).values
     except (OSError, ValueError):
         raise SiteUnreachable("its variables are no longer stored") from None
-    referred = variables.referred_by(record.command, values)
-    return shell._replace(variables=values, referred=referred)

@@ -15,13 +15,16 @@ from commands.following.progress import own_writer
 from commands.following.task_list import TaskList
 from commands.port.call import Call
 from commands.port.errors import NoSuchProgram, Refused, UsageError
+from commands.software.survey import keep_profile
 from commands.submit.everywhere import run_everywhere
 from commands.submit.notifying import Notification
 from commands.submit.steps import build_single
 from commands.tasks import wait
+from node.errors import words
 from node.futures import Cancelled
-from records.record import Record, State
-from records.submitter import MINE
+from node.software import profile
+from records.record import NewTask, Record, State
+from records.submitter import GIVEN_NAME, MINE
 
 NOT_FOUND = 127  # a shell's exit code for a missing program
 
@@ -53,6 +56,7 @@ async def run(call: Call) -> int:
     if "--everywhere" in options:
         code = await run_everywhere(call, built.tasks[0], notification)
     else:
+        built.tasks[0] = await _kept_here(call, built.tasks[0])
         with notification:
             await notification.arrange(built.tasks, built.tasks[0].label)
             records = await add_to_queue(
@@ -61,6 +65,28 @@ async def run(call: Call) -> int:
         code = await finish_run(call, lookup.listing(call, records))
     await notification.report()
     return code
+
+
+async def _kept_here(call: Call, task: NewTask) -> NewTask:
+    """Keep a task's inputs and variables from the nodes that do not run it.
+
+    It ends with its caller, so spare copies would be of no use.
+    """
+    needs = task.needs
+    workspace = needs.workspace
+    if needs.submitter is None or workspace is None:
+        return task
+    if workspace.env:
+        given = dict(text.partition("=")[::2] for text in workspace.env)
+        data = profile.encode(profile.Variables(given))
+        contents = call.role.store.contents
+        try:
+            file = await call.in_thread(keep_profile, contents, GIVEN_NAME, data)
+        except OSError as error:
+            raise Refused(words(error), nothing_added=True) from None
+        workspace = workspace._replace(env=tuple(given))
+        needs = needs._replace(files=(*needs.files, file), workspace=workspace)
+    return task._replace(needs=needs._replace(keeper=call.core.me.node_id))
 
 
 def _refuse_prompt(call: Call, options: Options) -> None:

@@ -68,6 +68,11 @@ class DummyWay:
         """Fetch what earlier runs have missed, then build the workspace."""
         directory = self._directory
         job = self._job = await self._views.job_of(self._record, self._key)
+        try:
+            await directory.fetch_nearby()
+        except OSError:
+            if not job.index.is_complete:  # Otherwise they get dummies.
+                raise
         if not directory.files.is_untrusted:
             await self._fetch_missed(job)
         received = await directory.take(job.index.scope.directory)

@@ -22,7 +22,7 @@ from node.view.writes.upper_layers import seal_complete
 from node.workspace.layout import NO_MANIFEST, Layout
 from node.workspace.lower_layers import LowerLayer, SharedLayer
 from node.workspace.run_directory import RunDirectory
-from node.workspace.snapshot import layers_of
+from node.workspace.snapshot import named_layers
 from node.workspace.turns import MANY_PATHS
 from records.needs import Layer
 from records.record import Record
@@ -32,7 +32,7 @@ from records.ways import Way
 
 def _split(record: Record) -> tuple[str, Sequence[Layer]]:
     """Return the manifest that a task takes whole, if any, and its other layers."""
-    layers = layers_of(record.needs)
+    layers = named_layers(record.needs)
     if layers and not layers[0].only:
         return layers[0].manifest, layers[1:]
     return "", layers

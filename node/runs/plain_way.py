@@ -39,6 +39,7 @@ class PlainWay:
         """Build the workspace from the inputs and the results of earlier tasks."""
         directory = self._directory
         needs = self._record.needs
+        await directory.fetch_nearby()
         received = await directory.take(as_task_sees(self._record.home.directory))
         has_inputs = layers_of(needs) or (needs.submitter and needs.submitter.links)
         if received is not None or has_inputs or not directory.slot.workspace.is_empty:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Callable, Hashable, Mapping, Sequence, TypeVar
+from typing import Callable, Hashable, Mapping, Sequence, Tuple, TypeVar
 
 from node.futures import Event
 from node.loop import Loop, clock
@@ -20,10 +20,11 @@ from records import node_properties
 from records.ended import Lack
 from records.features import is_older
 from records.needs import Needs
-from records.submitter import VARIABLES_NAME, Submitter
+from records.submitter import GIVEN_NAME, VARIABLES_NAME, Submitter
 from records.ways import Way, needs_callers_programs
 
 T = TypeVar("T")
+Pairs = Tuple[Tuple[str, str], ...]
 
 FRESH_S = 1.0  # a job's setting is made again after this, since programs come and go
 ANSWER_S = 10.0  # looking through the PATH takes seconds on a cold old disk
@@ -72,7 +73,8 @@ class Equipment:
         if submitter is None:
             return task
         way = task.view.way if task.view else Way.PLAIN
-        setting = await self._setting(needs, submitter, way)
+        given = await self._given(needs)
+        setting = await self._setting(needs, submitter, way, given)
         if setting.unmet:
             raise ValueError(f"it no longer has {setting.unmet}")
         recorder.note(setting.missing_path, Lack.PATH)
@@ -82,15 +84,25 @@ class Equipment:
             for name, value in setting.redirected.items():
                 variables[name] = value.replace(profile.WORKSPACE_MARK, task.directory)
         variables.update(task.variables)
+        if needs.file(GIVEN_NAME):
+            variables.update(given)
         if submitter.is_pool and has_older_processor(needs):
             variables[old_processor.POOL_VARIABLE] = "1"
         return task._replace(variables=variables)
 
+    async def _given(self, needs: Needs) -> Pairs:
+        """Return the variables of --env."""
+        file = needs.file(GIVEN_NAME)
+        if file is not None:
+            stored = await self._ask(profile.read_variables, self._path_of(file.digest))
+            return tuple(stored.values.items())
+        env = needs.workspace.env if needs.workspace else ()
+        return tuple(text.partition("=")[::2] for text in env)
+
     async def _setting(
-        self, needs: Needs, submitter: Submitter, way: Way
+        self, needs: Needs, submitter: Submitter, way: Way, given: Pairs
     ) -> JobSetting:
         file = needs.file(VARIABLES_NAME)
-        given = needs.workspace.env if needs.workspace else ()
         is_beside = self._offer["site"] == submitter.site
         has_callers = way.has_callers_programs or (
             is_beside and needs_callers_programs(needs, submitter)
@@ -120,7 +132,7 @@ class Equipment:
         return outcome.result()
 
     def _make(
-        self, submitter: Submitter, path: str, given: Sequence[str], has_callers: bool
+        self, submitter: Submitter, path: str, given: Pairs, has_callers: bool
     ) -> tuple[JobSetting, float]:
         """In the thread: return a job's setting, and until when it holds."""
         caller = profile.read_variables(path) if path else profile.Variables()
@@ -141,8 +153,7 @@ class Equipment:
         is_beside = self._offer["site"] == submitter.site
         if is_beside or not node_properties.is_trusted(self._offer):
             submitter = submitter._replace(paths=())  # See way_rules.py.
-        env = dict(text.partition("=")[::2] for text in given)
-        setting = setting_elsewhere(self._environ, submitter, caller, env)
+        setting = setting_elsewhere(self._environ, submitter, caller, dict(given))
         return setting, clock() + FRESH_S
 
     def _forget(self) -> None:

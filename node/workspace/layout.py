@@ -80,6 +80,13 @@ class Layout:
         if path in self.items:
             self._put(Item(Entry(path, Kind.REMOVED), NO_MANIFEST))
 
+    def drop_files_of(self, manifest: Manifest) -> None:
+        """Take out what a manifest has supplied, except directories."""
+        for path, entry in manifest.entries.items():
+            item = self.items.get(path)
+            if item and item.manifest is manifest and entry.kind is not Kind.DIRECTORY:
+                del self.items[path]
+
     def add_beneath(self, manifest: Manifest) -> None:
         """Add what a manifest has at the paths that are still free."""
         for path, entry in sorted(manifest.entries.items()):

@@ -10,21 +10,22 @@ import conditions
 from leoronic.shared.handover import WAY_VARIABLE
 from leoronic.shared.tree import as_task_sees
 from node.contents.content_store import ContentStore
-from node.contents.manifest import BadManifest, InodeFate, Item, Kind
+from node.contents.manifest import BadManifest, Entry, InodeFate, Item, Kind
 from node.errors import FileChanged, words
 from node.running.interfaces import CollectedRun, FinishedRun, GrantedRun, PreparedRun
 from node.workspace.changes import Changes
 from node.workspace.copies import run_name
 from node.workspace.earlier_results import ReceivedResults
-from node.workspace.layout import Layout
+from node.workspace.layout import NO_MANIFEST, Layout
 from node.workspace.result_capture import ResultCapture
 from node.workspace.reusable_workspaces import ReusableWorkspace, ReusableWorkspaces
-from node.workspace.snapshot import layers_of
+from node.workspace.snapshot import named_layers
 from node.workspace.workspace import WorkspaceDirectory
 from records.digests import is_in_place
 from records.ended import INPUT_CHANGED, OUT_OF_ROOM, RESULT_CHANGED, Lack, Void
 from records.needs import Workspace
 from records.record import Record
+from records.submitter import NEARBY_NAME
 from records.ways import Way, needs_callers_programs
 
 T = TypeVar("T")
@@ -73,6 +74,7 @@ class RunDirectory:
             self._kind = self._inner = f"/root/{path.strip('/')}".rstrip("/")
         self._is_taken = self._is_discarded = self._is_confined = False
         self._may_be_reused = False
+        self._nearby = ""  # the digest of `Needs.nearby`, once it has been fetched
         self._changes: Changes | None = None  # of the workspace, once they are known
 
     # --- before the run ---------------------------------------------------------------
@@ -95,6 +97,19 @@ class RunDirectory:
             )
         except RuntimeError:
             raise OSError("no thread can be started") from None
+
+    async def fetch_nearby(self) -> None:
+        """For a plain workspace: get the small files nearby. Raises OSError."""
+        file = self.record.needs.nearby
+        if file is None:
+            return
+        if file.digest not in self.files.contents.held:
+            self.fetched.append(file.digest)
+            entry = Entry(
+                "the files nearby", Kind.FILE, size=file.size, digest=file.digest
+            )
+            await self.slots.chains.large_file(entry, self.record.home.node)
+        self._nearby = file.digest
 
     async def fill(
         self,
@@ -162,14 +177,26 @@ class RunDirectory:
         """In the thread: return the inputs, with the results of earlier tasks."""
         needs = self.record.needs
         layout = self.slot.layout = Layout(self.slot.layout)
-        for layer in layers_of(needs):
-            layout.add_inputs(self.slots.read_manifest(layer.manifest), layer.only)
+        read = self.slots.read_manifest
+        inputs = [(read(layer.manifest), layer.only) for layer in named_layers(needs)]
+        listing = needs.file(NEARBY_NAME)
+        listed = NO_MANIFEST
+        if self._nearby:  # The first is laid out only once for a job.
+            nearby = read(self._nearby)
+            is_larger = all(len(nearby.entries) > len(m.entries) for m, _ in inputs[:1])
+            inputs.insert(0 if is_larger else 1, (nearby, ()))
+        elif listing and received is not None:  # One may be newer than a result.
+            listed = read(listing.digest)
+            inputs.append((listed, ()))
+        for manifest, only in inputs:
+            layout.add_inputs(manifest, only)
         if needs.submitter:
             for path, target in needs.submitter.links:
                 layout.add_link(path, target)
         if received is not None and needs.workspace is not None:
             named = () if self.takes_all_results else needs.workspace.named
             layout.add_results(received.results, named, int(self.record.added * 1e9))
+        layout.drop_files_of(listed)
         return layout
 
     def claim(self) -> bool:

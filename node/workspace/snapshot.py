@@ -8,7 +8,9 @@ that few contents have to travel, and no task needs much that is meant for other
   tasks share, and each task takes only its own paths from them;
 - a task with many paths of its own gets a manifest of its own;
 - a large file is a content of its own, read and stored once whoever needs it;
-- so is a file that stays in place, of which only the status is read.
+- so is a file that stays in place, of which only the status is read;
+- the shared files that no task names go into a manifest that stays on this machine. The
+  tasks get a second one, which lists them without their bytes.
 
 The tasks' own paths can be stored in batches, so that the first tasks start early.
 Everything here may block, so it runs in a thread.
@@ -41,6 +43,7 @@ from node.contents.manifest import (
     LARGE_BYTES,
     LARGE_FILES_MAX,
     MAGIC,
+    NOT_INLINE,
     Entry,
     Kind,
     ManifestWriter,
@@ -53,6 +56,7 @@ from node.contents.permissions import with_audience
 from node.errors import InputError
 from records.compat import NamedTuple
 from records.needs import MANIFEST_NAME, File, Layer, Needs
+from records.submitter import NEARBY_NAME
 
 if TYPE_CHECKING:
     from node.workspace.inputs_in_place import InputsInPlace
@@ -156,6 +160,12 @@ def layers_of(needs: Needs) -> Sequence[Layer]:
     return needs.workspace.layers
 
 
+def named_layers(needs: Needs) -> Sequence[Layer]:
+    """Return a task's layers without the one that lists the small files nearby."""
+    listing = needs.file(NEARBY_NAME)
+    return [e for e in layers_of(needs) if not listing or e.manifest != listing.digest]
+
+
 class Snapshot:
     """Reads the inputs of one call from the directory `top`, and stores them.
 
@@ -177,6 +187,8 @@ class Snapshot:
         self.stored: list[str] = []  # digests, to be released if the add fails
         self.sources: Mapping[str, str] = {}  # where some paths are to be read instead
         self.in_place: InputsInPlace | None = None  # the files that are not copied
+        self.unnamed: Container[str] = ()  # among the shared paths ...
+        self.nearby: File | None = None  # ... and their manifest, once it is stored
         self._contents = contents
         self._top = top
         self._follow = follow
@@ -196,10 +208,11 @@ class Snapshot:
             return
         self.shared = earlier.shared
         self._common = earlier._common
+        self.nearby = earlier.nearby
         self._reused = set(shared).union(*map(parents, shared))
         self._entries = {p: e for p, e in earlier._entries.items() if p in self._reused}
         self.skipped = dict(earlier.skipped)
-        for file in self._common.files:
+        for file in filter(None, (*self._common.files, self.nearby)):
             self._contents.use.mark_used(file.digest, is_fresh=True)
 
     @property
@@ -246,11 +259,15 @@ class Snapshot:
         if self._common is None:
             usable = self._describe_all(shared)
             most = LARGE_FILES_MAX - OWN_PATHS_MAX
-            self._common = self._whole(usable, most, SHARED_LIST_BYTES)
+            named = [path for path in usable if path not in self.unnamed]
+            self._common = self._whole(named, most, SHARED_LIST_BYTES)
+            if len(named) < len(usable):
+                unnamed = [path for path in usable if path in self.unnamed]
+                self._common = _combine(self._common, self._listing_of(unnamed))
             self.shared = shared
         common = self._common
         room = max(LARGE_FILES_MAX - len(common.files), 0)
-        known = self._entries.keys() & shared
+        known = {p for p in self._entries.keys() & shared if p not in self.unnamed}
         wanted = [
             self._describe_all(path for path in paths if path not in known)
             for paths in own
@@ -372,6 +389,18 @@ class Snapshot:
             unlisted_bytes=sum(sizes[path] for path in staying[count:]),
         )
 
+    def _listing_of(self, paths: Sequence[str]) -> Inputs:
+        """Store paths as `nearby`, and return a manifest that only lists them."""
+        whole = ManifestWriter()
+        self.nearby = self._store_manifest(paths, set(), whole)
+        writer = ManifestWriter()
+        for entry in whole.entries:
+            writer.add(entry._replace(offset=NOT_INLINE))
+        data = MAGIC + writer.end()
+        file = File(NEARBY_NAME, self._contents.keep([data], len(data)), len(data), 0)
+        self.stored.append(file.digest)
+        return Inputs((file,), (Layer(file.digest),), self._fingerprint(paths))
+
     def _stays(self, path: str) -> bool:
         return self.in_place is not None and path in self.in_place.paths
 
@@ -416,13 +445,18 @@ class Snapshot:
 
     # --- reading and storing them -----------------------------------------------------
 
-    def _store_manifest(self, paths: Sequence[str], large: set[str]) -> File:
+    def _store_manifest(
+        self,
+        paths: Sequence[str],
+        large: set[str],
+        writer: ManifestWriter | None = None,
+    ) -> File:
         for path in sorted(large - self._large.keys()):
             if self.in_place is not None and self._stays(path):
                 self._leave_in_place(self.in_place, path)
             else:
                 self._store_large(path)
-        writer = ManifestWriter()
+        writer = writer or ManifestWriter()
         inline = sum(self._entries[path].size for path in paths if path not in large)
         estimate = inline + ENTRY_BYTES * len(paths)
         digest = self._contents.keep(self._pieces(writer, paths, large), estimate)

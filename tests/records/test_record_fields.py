@@ -17,13 +17,13 @@ FIELDS = {
     "Record": "k o by who at id label re home c n del gu up free stop got fail fails "
     "disks lost won waits map to val no nos with for runs",
     "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge "
-    "race most units start data halt to disks prog nested unsent",
+    "race most units start data halt to disks prog nested unsent keeper near",
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
     "pool plain missed trace pkg above home paths unlisted usage tools cpu "
     "only direct lean unkept stay",
     "Detail": "node at why original sealed breach printed inherits leads behind exit "
     "cause end took out err left large "
-    "borrowed cpu peak oom way caller trace safety budget "
+    "home borrowed cpu peak oom way caller trace safety budget "
     "traced generation waited cold "
     "untraced covered whole build nospace connected wrote lack void missed beyond "
     "awaits sign blame filled room crowded",

@@ -10,7 +10,8 @@ so the leader orders each copy, in this order of urgency:
 3. Spreading: to all other comrades, when nothing more urgent is under way. In time any
    single comrade can finish the queue.
 
-precautions.py says when 2 and 3 are worth their cost.
+precautions.py says when 2 and 3 are worth their cost. They leave out the inputs of a
+`run`, and the results of runs on their caller's node (D26).
 
 Inputs of finished tasks are not copied. When a holder is lost, its contents count as
 missing, and are copied again. lost_inputs.py deals with those that no node has.
@@ -238,7 +239,7 @@ class Placement:
         return outcome
 
     def _copy_among(self, comrades: set[str], key: str) -> CopyOutcome:
-        files = self._inputs.large_of(self._scheduler.queue.records.live[key])
+        files = self._inputs.spared_of(self._scheduler.queue.records.live[key])
         wanted = min(COPIES, len(comrades))
         unsafe = [
             f
@@ -310,7 +311,7 @@ class Placement:
     def _spread(self, worker: Worker, key: str) -> CopyOutcome:
         """See to it that one comrade has each large input of a task."""
         record = self._scheduler.queue.records.live[key]
-        files = self._inputs.large_of(record)
+        files = self._inputs.spared_of(record)
         keepers = self.transfers.keepers
         if self._inventory.has_all(worker.writer, files):
             return CopyOutcome.DONE

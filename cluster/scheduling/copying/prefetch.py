@@ -89,7 +89,8 @@ class PrefetchRound:
         count = len(records)
         workers = self._workers.items()
         self._unfilled = {w: self._idle_cores(worker) for w, worker in workers}
-        records = self._assign(records)
+        # Another machine may be free first, and must then be the only one with a copy.
+        records = [each for each in self._assign(records) if not each.needs.keeper]
         self._is_for_now = False
         self._unfilled = {w: AHEAD * worker.cores for w, worker in workers}
         first, rest = self._split_by_turns(records)

@@ -32,6 +32,7 @@ from node.view.entries import Denied, FileRow, parse_absolute, parse_row
 from node.view.places import descent
 from node.view.view_frames import join_message, with_length
 from records.checks import DIGEST, flag, mapping, sequence, string
+from records.needs import parse_optional_digest
 from records.noted_disks import parse_disks
 
 if TYPE_CHECKING:
@@ -85,7 +86,10 @@ def _answer_one(
     holders: OrderedDict[str, Sequence[str]],
 ) -> bytes:
     requester = Requester(
-        string(request["job"]), entries.whole(request["since"]), node == HOME
+        string(request["job"]),
+        entries.whole(request["since"]),
+        node == HOME,
+        nearby=parse_optional_digest(request.get("nearby", "")),
     )
     kind = request["ask"]
     if kind in ("list", "look up", "examine"):

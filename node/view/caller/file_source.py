@@ -31,6 +31,7 @@ from leoronic.shared.tree import Tree, real_path, view_root
 from node.contents.cached_times import checked_status
 from node.contents.content_store import ContentStore
 from node.contents.disk_presence import DiskAway
+from node.contents.manifest import read_manifest
 from node.contents.seen_bytes import SeenBytes
 from node.disk import open_unblocked
 from node.errors import FileChanged, InputError
@@ -76,6 +77,7 @@ class Requester(NamedTuple):
     since_ns: int  # when it was added; 0 if other tasks may prepare files for it
     is_at_home: bool  # the caller's own node asks, so nothing is withheld
     input: str = ""  # the digest of the file that it reads, if its task was sent that
+    nearby: str = ""  # the digest of its job's `Needs.nearby`
 
 
 class SourceSite(NamedTuple):
@@ -526,6 +528,7 @@ class FileSource:
         if status is not None and is_undisturbed(row.stamp, status):
             source = real
         else:
+            self._restore(requester, path, real, row)
             kept = self._site.kept.versions(real)
             source = next((kept[each] for each in kept if each[1:5] == row[1:5]), "")
             if not source:
@@ -541,6 +544,20 @@ class FileSource:
         if self._has_changed(requester, path, row) and self._scope.is_data(real):
             raise Denied(CHANGED, path)
         return source
+
+    def _restore(
+        self, requester: Requester, path: str, real: str, row: FileRow
+    ) -> None:
+        """Keep a version of a file that has changed, if the add has stored it."""
+        kept = self._site.kept
+        if not requester.nearby or any(v[1:5] == row[1:5] for v in kept.versions(real)):
+            return
+        with suppress(OSError, ValueError):
+            manifest = read_manifest(self._site.contents.path(requester.nearby))
+            entry = manifest.entries.get(os.path.relpath(path, self._scope.directory))
+            version = row.mode & 0o777, row.size, row.modified_ns
+            if entry and (entry.mode, entry.size, entry.time_ns) == version:
+                kept.restore(real, row, manifest.inline_pieces(entry))
 
     def _has_changed(self, requester: Requester, path: str, row: FileRow) -> bool:
         since_ns = 0 if requester.input else requester.since_ns  # see `check_input`

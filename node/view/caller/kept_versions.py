@@ -2,7 +2,8 @@
 
 A delivery that replaces a file first keeps the old version here, since a task that has
 not run yet must see the directory as it was at the add. A sweep removes it once no such
-task is left.
+task is left. If the user changes a small file that the add has stored, its old version
+comes here when a task asks for it.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import time
 from bisect import bisect
 from contextlib import contextmanager, suppress
 from itertools import accumulate
-from typing import Iterator, Sequence, Tuple
+from typing import Iterable, Iterator, Sequence, Tuple
 
 from leoronic.shared.file_status import TICK_NS, stamp_of
 from node.contents.filesystem import create_private, unchanging_pieces
@@ -57,8 +58,8 @@ class KeptVersions:
         if not stat.S_ISREG(status.st_mode):
             return
         row = FileRow(status.st_mode, *stamp_of(status))
-        folder = f"{self._folder}/{_name_of(path)}"
-        kept = f"{folder}/{'_'.join(map(str, row[:5]))}"
+        kept = self._place_of(path, row)
+        folder = os.path.dirname(kept)
         with _adding_to(folder), suppress(OSError):
             os.makedirs(folder, 0o700, exist_ok=True)
             if free_bytes(folder) < status.st_size + FREE_BYTES_MIN:
@@ -66,15 +67,17 @@ class KeptVersions:
             with suppress(OSError):
                 if is_leaving and status.st_nlink == 1:
                     return os.link(path, kept)
-            try:
-                with create_private(kept + ".part") as file:
-                    file.writelines(unchanging_pieces(path))
-                if os.path.getsize(kept + ".part") == status.st_size:
-                    os.chmod(kept + ".part", status.st_mode & 0o777)
-                    os.utime(kept + ".part", ns=(row.modified_ns, row.modified_ns))
-                    os.rename(kept + ".part", kept)
-            finally:
-                discard(kept + ".part")
+            _write(kept, row, unchanging_pieces(path))
+
+    def restore(self, path: str, row: FileRow, pieces: Iterable[bytes]) -> None:
+        """Keep a version from a stored copy. Raises OSError."""
+        kept = self._place_of(path, row)
+        with _adding_to(os.path.dirname(kept)):
+            os.makedirs(os.path.dirname(kept), 0o700, exist_ok=True)
+            _write(kept, row, pieces)
+
+    def _place_of(self, path: str, row: FileRow) -> str:
+        return f"{self._folder}/{_name_of(path)}/{'_'.join(map(str, row[:5]))}"
 
     def versions(self, path: str) -> dict[FileRow, str]:
         """Return the kept versions of a file, each with where it is."""
@@ -114,6 +117,19 @@ class KeptVersions:
                         if ends[bisect(starts, last_ns)] < first_ns:
                             discard(path)
                     os.rmdir(folder)  # if it is empty
+
+
+def _write(kept: str, row: FileRow, pieces: Iterable[bytes]) -> None:
+    part = f"{kept}.{os.urandom(4).hex()}"  # Several workers may ask at once.
+    try:
+        with create_private(part) as file:
+            file.writelines(pieces)
+        if os.path.getsize(part) == row.size:
+            os.chmod(part, row.mode & 0o777)
+            os.utime(part, ns=(row.modified_ns, row.modified_ns))
+            os.rename(part, kept)
+    finally:
+        discard(part)
 
 
 def _lifetimes(folder: str, before_ns: int) -> Iterator[tuple[str, Span]]:

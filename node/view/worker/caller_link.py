@@ -36,6 +36,7 @@ class JobClaim(NamedTuple):
     since_ns: int
     is_outer: bool = False  # It is about what the job has inherited; see NestedLink.
     disks: Disks = ()
+    nearby: str = ""  # the digest of `Needs.nearby`
 
 
 class CallerLink:
@@ -64,6 +65,7 @@ class CallerLink:
             "since": claim.since_ns,
             "outer": claim.is_outer,
             "disks": claim.disks,
+            "nearby": claim.nearby,
         }
 
     async def ask(self, request: Head) -> tuple[Head, bytes]:

@@ -276,7 +276,8 @@ class ViewKeeper:
                 path = parts.site.contents.path(file.digest)
                 index = await self._loop.in_thread(read_index, path)
                 self._latest_index = file.digest, index
-            claim = JobClaim(file, record.label, since_ns, disks=disks)
+            nearby = needs.nearby.digest if needs.nearby else ""
+            claim = JobClaim(file, record.label, since_ns, disks=disks, nearby=nearby)
             job = self._jobs.setdefault(key, self._new_job(record, index, claim))
             job.is_local = submitter.site == abilities.site()
             job.note_mounts(disks)

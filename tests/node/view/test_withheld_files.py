@@ -107,10 +107,11 @@ class Job:
         request = InputRequest(f"{home}/work", [line], [[]], shell=Shell(environ))
         generator = store_staged if "staged" in fields else choose_in_batches
         *surveys, self.chosen = generator(site, request._replace(**fields))
-        self.needs = Needs(workspace=Workspace(layers=self.chosen.inputs[0].layers))
+        files, layers, *_ = self.chosen.inputs[0]
+        self.needs = Needs(workspace=Workspace(layers), nearby=self.chosen.nearby)
         for survey in surveys:
             self.needs = self.needs._replace(
-                files=survey.files, submitter=survey.submitter
+                files=(*files, *survey.files), submitter=survey.submitter
             )
         file = self.needs.file(DIRECTORY_NAME)
         if file:

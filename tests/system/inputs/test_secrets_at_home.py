@@ -238,3 +238,90 @@ def test_a_value_or_send_releases_a_file(user, line):
     user.only_worker()
     assert user.check(f"{PLANT} leoronic_{line}") == f"{len(user.secret) + 5}\n"
     assert user.leaks() != []
+
+
+# --- outputs, files nearby, and the inputs of a run -----------------------------------
+
+
+def settle(user):
+    """Wait until whatever is copied by itself has had its turn."""
+    worker = user.cluster.worker
+    user.check(f"leoronic_wait $(leoronic_add --no-send --on {worker.address} true)")
+
+
+def test_what_a_run_at_home_prints_or_writes_leaves_only_when_it_is_read(user):
+    user.check(PLANT)
+    assert user.secret in user.check("leoronic_run --name shown cat .env")
+    user.check("leoronic_map 'cp .env {}; cat .env >&2' -- copy")
+    user.check("KEY=$secret leoronic_run 'yes $KEY | head -c 400000 | tee large'")
+    user.check("leoronic_add --at +1h --after $(leoronic_add cp .env x) wc x")
+    settle(user)
+    assert user.leaks() == []
+    assert user.secret in user.cluster.worker.call("leoronic_logs", "shown")
+
+
+def test_a_later_step_elsewhere_gets_a_result_from_home(user):
+    user.check("export KEY=$secret; leoronic_add --name make 'echo $KEY >made'")
+    user.check("leoronic_wait make; rm made")
+    user.only_worker()
+    assert user.check("leoronic_run --after make cat made") == user.secret + "\n"
+
+
+NEIGHBOURS = """echo $secret >taxes.txt
+mkdir lib; yes $secret | head -c 400000 >lib/big
+echo 'import lib.part' >hello.py; echo 'print(1)' >lib/part.py
+"""
+
+
+def test_an_unnamed_file_leaves_only_for_a_run_that_reads_it_or_a_copy(any_user):
+    user = any_user
+    user.only_worker()
+    user.check(f"{NEIGHBOURS} leoronic_add --at +1h python3 hello.py")
+    settle(user)
+    assert user.leaks() == []
+    assert user.check("leoronic_run python3 hello.py") == "1\n"
+    assert user.check("leoronic_map python3 hello.py -- 1 2") == "1\n1\n"
+    assert bool(user.leaks()) != user.cluster.has_views
+    assert user.secret in user.check("leoronic_run 'cat $(echo sexat | rev).txt'")
+
+
+@pytest.mark.parametrize("place", ["home", "worker"])
+def test_an_unnamed_file_keeps_its_version(user, place):
+    node = user.node if place == "home" else user.cluster.worker
+    user.check(f"leoronic_drain; leoronic_drain {user.cluster.worker.address}")
+    user.await_ready()
+    user.check(f"{NEIGHBOURS} leoronic_add --name edited python3 hello.py")
+    user.check(
+        "echo 'print(22)' >lib/part.py; leoronic_add --name gone python3 hello.py"
+    )
+    user.check(f"rm -r lib; leoronic_undrain {node.address}; leoronic_wait edited gone")
+    user.check(f"leoronic_undrain {user.cluster.worker.address}")
+    assert user.check("leoronic_logs edited; leoronic_logs gone") == "1\n22\n"
+
+
+def test_a_step_sees_the_users_edit_of_an_unnamed_result(user):
+    user.only_worker()
+    user.check("echo 'cat a b' >show.sh; leoronic_run --name make 'echo 1 | tee a b'")
+    line = "sleep 2; echo 2 >a; leoronic_run --after make bash show.sh"
+    assert user.check(line) == "2\n1\n"
+
+
+def test_the_inputs_of_a_run_are_only_on_the_machine_that_runs_it(user):
+    worker = user.cluster.worker
+    user.check(f"leoronic_drain {worker.address}")
+    user.await_ready(user.node)
+    make = (
+        "echo $secret >small; yes $secret | head -c 400000 >large; export SHADE=$secret"
+    )
+    line = """leoronic_run --env TONE=$secret -i 'cat small large - | wc -c
+        echo ${#SHADE} ${#TONE}; test -e ok' <small"""
+    size = len(user.secret)
+    expected = f"{400000 + 2 * size + 2}\n{size} {size}\n"
+    assert user.sh(f"{make}; {line}")[:2] == (1, expected)
+    user.check(f"leoronic_undrain {worker.address}")
+    settle(user)
+    assert user.leaks() == []
+    user.only_worker()
+    assert user.check(f"{make}; {line} || :") == expected
+    retry = "t=$(leoronic_retry all | tail -1); leoronic_wait $t || leoronic_logs $t"
+    assert user.check(retry) == expected

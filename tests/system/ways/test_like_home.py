@@ -242,6 +242,7 @@ def test_a_closed_folder_is_read_elsewhere_only_if_the_line_names_a_file_in_it(c
     if caller.way is Way.LOCAL:
         assert caller.check("leoronic_run bash s.sh") == "2\n"
         return
+    caller.check("rm shut/b; echo 2 >shut/b")  # The worker has the first one.
     code, out, err = caller.sh("leoronic_run --retries 0 bash s.sh")
     assert code and "2" not in out and "--send shut/b" in err, err
     assert caller.check("leoronic_run --retries 0 --send shut/b bash s.sh") == "2\n"
