@@ -542,7 +542,15 @@ def unfinished(world):
 
 
 def ended(world):
-    return sorted({record.key for record in records(world) if record.state in FINISHED})
+    """Return the finished tasks, except those whose results a later step awaits."""
+    tasks = unfinished(world)
+    awaited = set()
+    while tasks:
+        tasks = list(
+            {t.key: t for r in tasks for t in earlier_steps(world, r)}.values()
+        )
+        awaited.update(task.key for task in tasks)
+    return sorted({r.key for r in records(world) if r.state in FINISHED} - awaited)
 
 
 def workers(world):
