@@ -27,7 +27,7 @@ from commands.software.survey import Shell, Survey
 from commands.submit import machine_check
 from commands.submit.preparing import PreparedCall, fill, prepare, template_of
 from commands.submit.values import Values
-from commands.submit.variables import warn_of_unsent
+from commands.submit.variables import check_unsent
 from node.workspace.snapshot import OWN_PATHS_MAX
 from records.compat import NamedTuple
 from records.needs import (
@@ -312,7 +312,7 @@ async def build_prepared(
     try:
         tasks = await builder.first_tasks(_home_in(shell))
         read = reading.reply.variables_read
-        await warn_of_unsent(call, prepared.values.command, request, read)
+        await check_unsent(call, prepared.values.command, request, read)
         rest = builder if builder.remaining else None
     finally:
         if rest is None:

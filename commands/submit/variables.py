@@ -1,4 +1,4 @@
-"""The variables that a command reads, and warnings about those that no task has.
+"""The variables that a command reads, and refusing it if a task would lack one.
 
 Such a variable is not exported, or the options leave the shell's variables out.
 """
@@ -13,13 +13,14 @@ from commands.bash import known_programs, syntax
 from commands.bash.words import literal
 from commands.inputs.input_request import InputRequest
 from commands.port.call import Call
+from commands.port.errors import UsageError
 from commands.port.wording import quoted
 from commands.software import code_variables
 from commands.software.shell_variables import OURS, shell_variables
 from commands.software.survey import Shell
 
 ASKED_MAX = 10  # each is a round trip to the caller's shell
-WARNINGS_MAX = 10
+SHOWN_MAX = 10
 # Bash, a login or the node sets these for every task.
 _PROVIDED = re.compile(
     r"[0-9_].*|BASH.*|LC_.*|LANG|HOME|PATH|PWD|OLDPWD|USER|LOGNAME|SHELL"
@@ -88,10 +89,14 @@ def referred_by(command: str, variables: Mapping[str, str]) -> list[str]:
     return [name for name in dict.fromkeys(referred) if name in variables]
 
 
-async def warn_of_unsent(
+async def check_unsent(
     call: Call, command: str, request: InputRequest, read_by_files: Mapping[str, str]
 ) -> None:
-    """Say which of the caller's variables the command reads without being given."""
+    """Raise UsageError if the command reads variables that it would not be given.
+
+    A task that uses its node as it is gets only a message, since it is meant to have
+    the node's variables.
+    """
     caller = call.caller
     if not caller.can_ask:
         return
@@ -114,6 +119,11 @@ async def warn_of_unsent(
     for name in filter(is_lacking, readers):
         if name in exported:
             unsent.setdefault(name, readers[name])
-    for name, path in list(unsent.items())[:WARNINGS_MAX]:
+    if unsent:
+        name, path = next(iter(unsent.items()))
         where = f" and read by {quoted(path)}" if path else ""
-        call.err(f"${name} is set here{where}, but is not sent. Add: --env {name}")
+        options = " ".join(f"--env {each}" for each in list(unsent)[:SHOWN_MAX])
+        message = f"${name} is set here{where}, but is not sent. Add: {options}"
+        if request.shell is not None:
+            raise UsageError(message)
+        call.err(message)

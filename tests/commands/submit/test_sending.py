@@ -159,17 +159,17 @@ def test_a_brief_background_process_finishes_and_a_long_one_is_reported(user):
 # --- sent files and variables, and messages about them --------------------------------
 
 
-def test_a_variable_that_only_the_caller_has_is_pointed_out(any_user):
+def test_a_line_that_reads_a_variable_which_is_not_exported_is_refused(any_user):
     def stderr(line):
         code, _, err = any_user(f"size=5; printf -v huge %200000s; leoronic_{line}")
-        assert code == 0, err
+        assert code == (2 if err else 0), err
         return err
 
-    warning = "leoronic: $size is set here, but is not sent. Add: --env size\n"
-    assert stderr("run 'echo \"[$size]\"'") == warning
-    assert stderr("map 'echo ${size} {}' -- a") == warning
-    assert stderr("run 'echo $huge $size'") == warning.replace("size", "huge") + warning
-    assert stderr("run 'echo --size $size size >size.txt'") == warning
+    refusal = "leoronic: $size is set here, but is not sent. Add: --env size\n"
+    assert stderr("run 'echo \"[$size]\"'") == refusal
+    assert stderr("map 'echo ${size} {}' -- a") == refusal
+    assert stderr("run 'echo $huge $size'").endswith("Add: --env huge --env size\n")
+    assert stderr("run 'echo --size $size size >size.txt'") == refusal
     assert stderr("run 'echo 1 | while read -r size; do echo $size; done'") == ""
     assert stderr("run 'export size=1; huge=2; echo $size $huge'") == ""
     assert stderr("run --env size 'echo $size'") == ""
@@ -177,8 +177,8 @@ def test_a_variable_that_only_the_caller_has_is_pointed_out(any_user):
     assert stderr("run --programs node 'echo \\$size $unset $HOME $RANDOM $1 $π'") == ""
     assert stderr("run echo '$size'") == ""
     for use in "${size:-1}", "${#size}", "${size%.x}", "$((2 * size))", "${size[0]}":
-        assert stderr(f"run 'echo {use}'") == warning
-    assert stderr("run '((size > 1)) || true'") == warning
+        assert stderr(f"run 'echo {use}'") == refusal
+    assert stderr("run '((size > 1)) || true'") == refusal
     assert stderr("run 'for ((size = 0; size < 2; size++)); do echo $size; done'") == ""
     assert stderr("run 'echo $(($(echo size | wc -l) + 1))'") == ""
 
@@ -288,7 +288,7 @@ def test_standard_input_is_sent_only_where_it_is_meant(any_user):
 
 
 def test_variables_are_passed_on_request(user):
-    script = "A=$'x\\ny'; B=no; leoronic_run --env A --env C=1=2 'echo \"$A|$B|$C\"'"
+    script = "A=$'x\\ny'; leoronic_run --env A --env C=1=2 'echo \"$A|$B|$C\"'"
     assert user.ok(script) == "x\ny||1=2\n"
 
 
