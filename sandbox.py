@@ -454,6 +454,8 @@ class Sandbox:
         batch.shares_mounts = task.shares_mounts
         run.capture.out.sought = os.fsencode(task.stray_path)
         batch.execution = self.supervisor.execute(slot, batch.changed.set)
+        if task.view is not None and task.view.on_question is not None:
+            batch.execution.on_question = task.view.on_question
         fetched_s = batch.way.fetching_s()
         batch.execution.fetching_s = lambda: batch.way.fetching_s() - fetched_s
         self._set_memory_rules(batch.execution, run.record)

@@ -82,3 +82,8 @@ def source_of(path: str) -> str:
 def mode_for(data: bytes) -> int:
     """Return the permissions for a file of the program: scripts are executable."""
     return 0o755 if data.startswith(b"#!") else 0o644
+
+
+def modules_of(*paths: str) -> list[tuple[str, str]]:
+    """Return the names and the texts of modules that are sent to another process."""
+    return [(path[:-3].replace("/", "."), source_of(path)) for path in paths]

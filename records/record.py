@@ -175,7 +175,7 @@ class Detail(TypedDict, total=False):
     whole: tuple[str, ...]  # digests of inputs that it read in parts, but almost fully
     build: str  # only in runs of formats up to 7; nothing reads it
     nospace: bool  # only in runs of formats up to 7: a disk may have been full
-    connected: bool  # it has connected to another machine, so it is not repeated
+    connected: bool  # it has connected to a server, so it is not repeated
     wrote: str  # a DirectWrite for each of `Needs.targets`, up to the last write
     # The remaining fields are described in Evidence, and are read through it.
     lack: str

@@ -8,7 +8,7 @@ import shlex
 from itertools import chain
 from typing import Mapping, Sequence
 
-from commands.inputs import local_ties, slurm_scripts, unkept_status
+from commands.inputs import slurm_scripts, spelled_servers, unkept_status
 from commands.inputs.directory_listing import with_index
 from commands.inputs.file_plan import FilePlan
 from commands.inputs.input_request import UNLISTED, InputPart, InputRequest
@@ -144,9 +144,9 @@ def _with_local_ties(
     code: code_variables.Code,
     environ: Mapping[str, str],
 ) -> Survey:
-    """Add what ties the tasks to this machine, since no view can show it to them.
+    """Add what ties the tasks to this machine, since no run may notice it.
 
-    That is a local server, a held lock, or a part of a file's status that copies lack.
+    That is a local server, or a part of a file's status that copies lack.
     """
     command = request.commands[0]
     rows = request.rows[:ROWS_TRIED]
@@ -156,14 +156,9 @@ def _with_local_ties(
         command.replace("{}", " ".join(row)) + " " + " ".join(row) for row in rows
     ]
     texts = code.texts.values()
-    server = local_ties.server_used(lines, texts)
-    remedy = "To use others, write this machine's address, or add: --programs node"
-    submitter = survey.submitter._replace(
-        home_only=server and f"it uses {server}. {remedy}"
-    )
-    locked = local_ties.lock_held([*lines, *texts], tree.top, environ.get("HOME", ""))
+    server = spelled_servers.server_used(lines, texts)
     unkept = unkept_status.first_use([*lines, *texts])
-    return survey._replace(submitter=submitter, locked=locked, unkept_status=unkept)
+    return survey._replace(server=server, unkept_status=unkept)
 
 
 def _whole_paths(parts: Sequence[InputPart]) -> set[str]:

@@ -86,7 +86,7 @@ class Survey(NamedTuple):
     needed_above: str = ""  # a path through .. that the tasks are sure to use
     written_outside: Sequence[str] = ()  # folders outside, in which they may write
     output_outside: str = ""  # a path outside to which they are sure to write
-    locked: str = ""  # a file that is locked here, and that the tasks may lock too
+    server: str = ""  # an address of this machine that they spell out, if it is in use
     unkept_status: str = ""  # words that ask for what a file's copy lacks, as -atime
     warnings: Sequence[str] = ()  # about the code that it runs
     is_for_processor: bool = False  # It builds with a flag such as -march=native.

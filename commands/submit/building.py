@@ -21,7 +21,6 @@ from commands.port.call import Call
 from commands.port.columns import cut
 from commands.port.errors import UsageError
 from commands.port.remote_work import RemoteGenerator
-from commands.port.wording import quoted
 from commands.software.native_flags import PROCESSOR
 from commands.software.survey import Shell, Survey
 from commands.submit import machine_check
@@ -190,11 +189,6 @@ class Builder:
         submitter = await machine_check.settle(call, needs, from_options, survey)
         for warning in survey.warnings:
             call.err(warning)
-        if survey.locked:
-            call.err(
-                f"{quoted(survey.locked)} is locked here, but a task may lock a copy, "
-                "and would then not wait. To order tasks, use --after"
-            )
         return with_ties_of_build(call, self._values.command, needs, submitter, survey)
 
     def _commands(self, row: int) -> tuple[str, str]:

@@ -246,9 +246,12 @@ def _with_way_for_files(
     if asks_for_nodes_programs(needs, submitter):
         if any(worker.lasting_id != submitter.node for worker in workers):
             _check_nodes_paths(submitter, survey)
-        return submitter._replace(home="", paths=(), home_only="")
+        return submitter._replace(home="", paths=())
     if submitter.direct:
         return submitter._replace(home_only=ASKED_FOR, reads_unkept_status=False)
+    if survey.server and (submitter.programs == ANY or submitter.is_pool):
+        remedy = "To use others, write this machine's address, or add: --programs node"
+        submitter = submitter._replace(home_only=f"it uses {survey.server}. {remedy}")
     if survey.unkept_status and not submitter.is_pool:
         why = f"it uses {quoted(survey.unkept_status)}, which differs for a copy"
         obstacle = obstacle_to_direct(needs._replace(submitter=submitter))

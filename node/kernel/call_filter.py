@@ -81,7 +81,6 @@ HARMLESS_WITH = [
 ]
 FOREIGN_ACTION, MASKED_EQUAL = 2, 7  # from seccomp.h
 FILTER_BYTES_MAX = 8 * 4096
-SET_FLAGS, ON_SAME_CORE = 0x40082104, 1  # since Linux 6.6
 
 
 class _ArgumentTest(ctypes.Structure):
@@ -136,11 +135,6 @@ class CallFilter:
             name = self._library.seccomp_syscall_resolve_num_arch(0, number)
             self._names[number] = name.decode() if name else str(number)
         return self._names[number]
-
-
-def answer_on_same_core(listener: int) -> None:
-    """Wake a listener on the core of each held call, for speed. Raises OSError."""
-    fcntl.ioctl(listener, SET_FLAGS, ON_SAME_CORE)
 
 
 def answer(listener: int, number: int, error: int) -> None:

@@ -15,7 +15,8 @@ Replies are lines:
     refused REASON          bash could not be started
     unmounted REASON        the task's view could not be entered; `exited` follows
     unrenamed PATH          its view has refused a rename; see rename_filter.py
-    interrupted             a signal has ended one of its renames
+    interrupted             a signal has ended one of its held system calls
+    asks QUESTION           with a pipe for the answer; see question_filter.py
     breach REASON           a sealed copy must be killed; see node/view/seal/
     disturbed REASON        the same, but another copy may well succeed
     signal NUMBER           this process received a signal while the task ran
@@ -52,6 +53,7 @@ import time
 
 TYPE_CHECKING = False  # typing would slow the start
 if TYPE_CHECKING:
+    from types import ModuleType
     from typing import Callable, Protocol  # novm
 
     class ViewEntrance(Protocol):
@@ -83,12 +85,15 @@ if TYPE_CHECKING:
 
         def begin(self, overlays: list[str]) -> None: ...
 
+        def on_task(self) -> None: ...
+
         def end(self) -> list[str]: ...
 
     Environ = dict[bytes, bytes]  # novm
-    Sealing = tuple[list[tuple[str, str]], str]  # novm
+    Sources = list[tuple[str, str]]  # novm; names of modules, and their texts
+    Sealing = tuple[Sources, str]  # novm
     Words = list[str]  # novm
-    View = tuple[Words, int, str, list[Words], Words, Sealing | None]  # novm
+    View = tuple[Sources, int, str, list[Words], Words, Sealing | None]  # novm
     Task = tuple[bytes, Environ, bool]  # novm; and whether it is plain words
     Tasks = list[Task]  # novm
 
@@ -250,6 +255,14 @@ def _find(name: bytes, path: bytes) -> str:
     return ""
 
 
+def _load(sources: Sources) -> ModuleType:
+    """Make modules of texts, and return the last."""
+    for name, source in sources:
+        module = sys.modules[name] = type(sys)(name)
+        exec(source, vars(module))
+    return module
+
+
 def _bytes_in(pipe: int) -> int:
     return int.from_bytes(fcntl.ioctl(pipe, termios.FIONREAD, bytes(4)), sys.byteorder)
 
@@ -306,6 +319,10 @@ class Parent:
             text = "".join(line + "\n" for line in lines)
             self._node.sendall(text.encode("utf-8", "replace"))
 
+    def _ask(self, question: str, pipe: int) -> None:
+        rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack("i", pipe)
+        self._node.sendmsg([f"asks {question}\n".encode()], [rights])
+
     def _receive(self) -> tuple[bytes, list[int]]:
         """Wait for a request; return it and its descriptors."""
         space = socket.CMSG_SPACE(struct.calcsize("3i"))
@@ -361,6 +378,8 @@ class Parent:
         self._cpu_s = 0.0
         self._peak_bytes = 0
         self._status = None
+        if self._renamer is not None:
+            self._renamer.on_task()
         command, variables, is_plain = task
         environ.update(variables)
         if is_plain and self._spawn_plain(command.split(), environ, fds):
@@ -394,7 +413,7 @@ class Parent:
     ) -> None:
         """Start bash in a view, or report that the view cannot be entered."""
         sources, server, scratch, steps, overlays, sealing = view
-        client_source, renamer_source = sources
+        (_, client_source), *filter_sources = sources
         undoer: ViewUndoer | None = None
 
         def start(root: str) -> None:
@@ -411,9 +430,7 @@ class Parent:
             if sealing:
                 self._seal(sealing, environ)
             elif overlays and self._renamer is None:
-                renamers: dict[str, Callable[[], ViewRenamer]] = {}
-                exec(renamer_source, renamers)
-                self._renamer = renamers["Renamer"]()
+                self._renamer = _load(filter_sources).Questioner(self._ask)
             undoer = self._undoer_for(*batch[1:]) if batch else None
             client.start(scratch, steps, directory, start)
         except BlockingIOError:  # The user's processes are used up.
@@ -440,11 +457,8 @@ class Parent:
 
         self._launch = spawn_by_fork  # The seal's thread answers the child's calls.
         sources, plan = sealing
-        for name, source in sources:
-            module = sys.modules[name] = type(sys)(name)
-            exec(source, vars(module))
         write_setting("oom_score_adj", COPY_OOM_SCORE)
-        seal = module.Seal(plan, self._reply)
+        seal = _load(sources).Seal(plan, self._reply)
         environ.update(seal.variables)
         self._renamer = seal
 

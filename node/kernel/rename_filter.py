@@ -48,6 +48,7 @@ SET_FILTER, ALLOW, NOTIFY = 1, 0x7FFF0000, 0x7FC00000
 FILTER_FLAGS = 8 | 4
 UNINTERRUPTED = 32  # since Linux 5.19: no signal ends a call that has been received
 RECEIVE, SEND, IS_VALID = 0xC0502100, 0xC0182101, 0x80082102
+SET_FLAGS, ON_SAME_CORE = 0x40082104, 1  # since Linux 6.6
 # A node learns of these errors at its start, and warns whoever still gets a view there.
 NEVER_LISTENS = errno.EBUSY, errno.ENOSYS, errno.EINVAL, errno.EPERM
 NOTICE, ANSWER = struct.Struct("=QI4xiI8x6Q"), struct.Struct("=QqiI")
@@ -66,7 +67,8 @@ class RenameRefused(Exception):
     """A rename cannot be done safely by copying, so it fails with EXDEV."""
 
 
-def _filter() -> bytes:
+def rename_rules() -> bytes:
+    """Return the instructions of a filter that holds each rename."""
     rules = []
     for architecture, numbers in CALLS.items():
         rules += [(LOAD, 0, 0, 4), (JUMP_IF_EQUAL, 0, 6, architecture), (LOAD, 0, 0, 0)]
@@ -83,7 +85,7 @@ def listen(instructions: bytes = b"") -> int:
     """
     machine = os.uname().machine
     is_wide = struct.calcsize("P") == 8
-    rules = ctypes.create_string_buffer(instructions or _filter())
+    rules = ctypes.create_string_buffer(instructions or rename_rules())
     program = struct.pack("HP", len(rules) // 8, ctypes.addressof(rules))
     number = errno.ENOSYS
     for call in (
@@ -102,6 +104,14 @@ def listen(instructions: bytes = b"") -> int:
 def check_still_waiting(listener: int, number: int) -> None:
     """Raise OSError unless the held call with this number still awaits its answer."""
     fcntl.ioctl(listener, IS_VALID, struct.pack("=Q", number))
+
+
+def answer_on_same_core(listener: int) -> None:
+    """Wake a listener on the core of each held call, for speed, if Linux can."""
+    try:
+        fcntl.ioctl(listener, SET_FLAGS, ON_SAME_CORE)
+    except (OSError, ValueError):
+        pass
 
 
 def as_c_int(word: int) -> int:
@@ -255,9 +265,12 @@ class Renamer:
                 raise BlockingIOError("no thread can be started") from None
             self._listen()
 
+    def _instructions(self) -> bytes:
+        return rename_rules()
+
     def _listen(self) -> None:
         try:
-            self._fd = listen()
+            self._fd = listen(self._instructions())
         except OSError as error:
             if error.errno not in NEVER_LISTENS:
                 raise
@@ -266,6 +279,9 @@ class Renamer:
         """In a view: learn which mounts belong to it."""
         self._devices = {os.stat(path).st_dev for path in overlays}
         self._since_ns = time.time_ns() - TICK_NS
+
+    def on_task(self) -> None:
+        """Learn that a task is about to start."""
 
     @property
     def has_news(self) -> bool:

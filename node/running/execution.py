@@ -14,13 +14,17 @@ from __future__ import annotations
 import os
 import signal
 import time
+from contextlib import suppress
+from functools import partial
 from typing import Callable, Sequence
 
+from leoronic.shared.file_status import TICK_S
 from node.futures import NEVER
 from node.kernel import resources
 from node.kernel.processes import Process, send_signal, signal_name
 from node.loop import clock
 from node.running.consumers import Consumers
+from node.running.interfaces import CallQuestion
 from node.running.slots import Slot
 from records.ended import OUT_OF_MEMORY, TIMED_OUT
 
@@ -60,6 +64,8 @@ class Execution:
         self.may_lack_a_rename = False  # because a signal has interrupted one
         self.breach = ""  # the outside effect that a sealed copy was about to have
         self.disturbance = ""  # any other reason why the seal has stopped it
+        self.on_question: Callable[[CallQuestion], None] = lambda each: each.answer(0)
+        self.connected: set[int] = set()  # the batch's tasks that have used a server
         self.exit: int | None = None  # set when bash has ended
         self.cause = ""  # why it failed, if not by its own exit code
         self.is_gone = False
@@ -125,6 +131,8 @@ class Execution:
         elif kind == "disturbed":
             self.disturbance = rest
             self.abort(rest)
+        elif kind == "asks":
+            self._ask(*rest.split())
         elif kind == "watch":
             self.at, started_at = map(float, rest.split())
             self._started_at = min(started_at, self.paused_at or started_at)
@@ -133,13 +141,28 @@ class Execution:
         elif kind == "signal":
             self.on_parent_signalled(int(rest))
         else:
-            *status, cpu_s, peak_bytes = rest.split()
-            self.cpu_s = max(self.cpu_s, float(cpu_s))
-            self.peak_bytes = max(self.peak_bytes, int(peak_bytes))
-            if status:
-                self._on_exit(int(status[0]))
-            else:
-                self._finish()
+            self._on_end(rest)
+
+    def _on_end(self, usage: str) -> None:
+        *status, cpu_s, peak_bytes = usage.split()
+        self.cpu_s = max(self.cpu_s, float(cpu_s))
+        self.peak_bytes = max(self.peak_bytes, int(peak_bytes))
+        if status:
+            self._on_exit(int(status[0]))
+        else:
+            self._finish()
+
+    def _ask(self, kind: str, pid: str, *words: str) -> None:
+        (pipe,) = self.slot.take_pipes()
+
+        def answer(error: int | None) -> None:
+            with suppress(BrokenPipeError):  # The call has ended.
+                os.write(pipe, b"" if error is None else bytes([error]))
+            os.close(pipe)
+
+        note = partial(self.connected.add, len(self.quick_ends))
+        since_ns = int((self.at - TICK_S) * 1e9)
+        self.on_question(CallQuestion(kind, int(pid), words, since_ns, answer, note))
 
     def on_parent_signalled(self, number: int) -> None:
         """Fail the task because its parent process received a signal."""

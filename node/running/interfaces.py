@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import Container, Mapping, Sequence
+from typing import Callable, Container, Mapping, Sequence
 
 from records.compat import NamedTuple, Protocol
 from records.ended import Lack, Void
@@ -38,6 +38,17 @@ class Sealing(NamedTuple):
     plan: str  # a SealPlan, as JSON
 
 
+class CallQuestion(NamedTuple):
+    """A held system call of a task; see node/kernel/question_filter.py."""
+
+    kind: str
+    pid: int
+    words: Sequence[str]
+    since_ns: int  # when its batch began, by the wall clock
+    answer: Callable[[int | None], None]  # takes an error number, 0, or None to hold it
+    on_connected: Callable[[], None]  # notes that its run uses a server
+
+
 class SlotBinding(NamedTuple):
     """What a slot can never undo once it has entered a view."""
 
@@ -52,7 +63,7 @@ UNBOUND = SlotBinding()
 class ViewEntry(NamedTuple):
     """How a task's bash gets into its view; see node/kernel/namespaces.py."""
 
-    sources: list[str]  # the texts of namespaces.py and rename_filter.py
+    sources: list[tuple[str, str]]  # namespaces.py, then the filter's modules, by name
     server: int  # the pid of the view's server
     scratch: str  # the directory in which the steps begin
     steps: list[list[str]]
@@ -60,6 +71,7 @@ class ViewEntry(NamedTuple):
     way: Way
     undoing: Undoing | None = None  # if further tasks follow
     sealing: Sealing | None = None
+    on_question: Callable[[CallQuestion], None] | None = None
 
     @property
     def binding(self) -> SlotBinding:

@@ -22,7 +22,7 @@ from records.compat import NamedTuple
 LENGTH, DESCRIPTORS = struct.Struct("I"), struct.Struct("2i")  # as in parent.py
 MARSHAL_VERSION = 4  # every Python since 3.4 reads it
 READ_BYTES = 1 << 16
-REPLIES = "refused unmounted unrenamed interrupted breach disturbed".split()
+REPLIES = "refused unmounted unrenamed interrupted breach disturbed asks".split()
 REPLIES += "watch signal exited gone".split()
 PLAIN_WORDS = re.compile(r"[-+,./0-9:=@A-Z_a-z ]+")  # Bash gives these no meaning.
 CODEC = sys.getfilesystemencoding(), sys.getfilesystemencodeerrors()  # as in fsencode
@@ -72,7 +72,7 @@ class Slot:
         self.on_reply: Callable[[str, str], None] | None = None
         self.quick_ends: list[QuickEnd] = []  # of the latest batch
         self._leash = -1  # the pipe whose closing ends that batch; see parent.py
-        self._pipes: list[int] = []  # descriptors that came with the reply `watch`
+        self._pipes: list[int] = []  # descriptors that came with the latest reply
         self._loop = loop
         self._received = self._unsent = b""
         self._socket, theirs = socket.socketpair()
@@ -148,7 +148,7 @@ class Slot:
         self._leash = -1
 
     def take_pipes(self) -> list[int]:
-        """After `watch`: return the task's stdout and stderr, to be closed."""
+        """Return the descriptors of the reply `watch` or `asks`, to be closed."""
         pipes = self._pipes
         self._pipes = []
         return pipes

@@ -18,5 +18,6 @@ piped_input.py adds a piece of a file to any of these, as standard input, and
 unsent_input.py notices a run that reads an input which was not sent.
 direct_writes.py notices what a run writes straight to its caller's disks.
 callers_disks.py voids a run if one of those disks goes away or fills up.
+questions.py judges the connections and the locks of a run.
 local_runs.py has the state of runs, and judging.py the last two steps.
 """

@@ -19,6 +19,7 @@ from node.running.interfaces import (
 from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of, void_by_denial
 from node.runs.left_on_node import LeftOnNode
 from node.runs.live_files import LiveFiles
+from node.runs.questions import Questions
 from node.runs.view_limits import as_last_resort
 from node.view.entries import AWAY, CHANGED, WITHHELD, FileRow
 from node.view.places import child_of
@@ -42,6 +43,7 @@ class DummyWay:
     """Prepares and collects the files of one run in a workspace with dummies."""
 
     _job: KnownJob
+    _questions: Questions
 
     def __init__(
         self,
@@ -73,6 +75,9 @@ class DummyWay:
         except OSError:
             if not job.index.is_complete:  # Otherwise they get dummies.
                 raise
+        self._questions = Questions(
+            directory.files.loop, job, self._record, Way.PLAIN, self._recorder
+        )
         if not directory.files.is_untrusted:
             await self._fetch_missed(job)
         received = await directory.take(job.index.scope.directory)
@@ -162,6 +167,9 @@ class DummyWay:
         job = self._job
         layout = self._directory.lay_out(received)
         self._is_unsent_result = layout.is_unsent
+        submitter = self._record.needs.submitter
+        is_pool = submitter is not None and submitter.is_pool
+        layout.watches_inputs = not (is_pool or self._directory.files.is_untrusted)
         if not (job.index.is_complete or job.index.withheld):
             return layout
         for file in self._supplied:
@@ -181,8 +189,12 @@ class DummyWay:
         return 0.0
 
     def drain(self) -> None:
-        """Take note of the dummies that have been used."""
-        self._on_used(self._directory.slot.workspace.dummies.tripped())
+        """Take note of the dummies that have been used, and of the opened inputs."""
+        dummies = self._directory.slot.workspace.dummies
+        self._on_used(dummies.tripped())
+        opened = dummies.take_opened()
+        if opened:
+            self._questions.on_opened(opened)
 
     def _on_used(self, path: str) -> None:
         job = self._job
@@ -198,10 +210,11 @@ class DummyWay:
     async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
         """Look at the dummies once more, and capture the result if it counts."""
         self._unwatch()
+        await self._questions.settled()
         used, collected = await self._directory.finish(partial(self._capture, *runs))
         self._on_used(used)
         void = self._recorder.void or collected.void
-        if void and void.kind is Lack.REAL_PATH:
+        if void and void.kind in (Lack.REAL_PATH, Lack.DIRECT):
             scope = self._job.index.scope
             loop = self._directory.files.loop
             void = await loop.in_thread(as_last_resort, void, runs[0], scope)

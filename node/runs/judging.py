@@ -94,6 +94,7 @@ class Judge:
             end.took_s,
             cpu=end.cpu_s,
             peak=end.peak_bytes,
+            connected=run.has_connected or None,
         )
         ended = ended._replace(void=_refusal_of_processor(run))
         files = self._finished(run, ended)._replace(is_last=False, folder=end.folder)
@@ -115,6 +116,8 @@ class Judge:
         if execution.peak_bytes:  # Otherwise it killed the parent that measures it.
             cpu_s = round(execution.cpu_s, 3)
             ended = ended._replace(cpu=cpu_s, peak=execution.peak_bytes)
+        if len(execution.quick_ends) in execution.connected:
+            ended = ended._replace(connected=True)
         if execution.mount_error:
             watch.note(f"{UNMOUNTED}: {execution.mount_error}", Lack.MOUNT)
         watch.note(execution.breach, Lack.EFFECT)

@@ -48,6 +48,7 @@ class LocalRun:
         self.capture = capture
         self.attempt = 1
         self.units: Mapping[str, Sequence[int]] = {}  # its counted resources
+        self.has_connected = False  # known once it has ended
         self.stop: tuple[str, float] | None = None  # an order to stop: why, and grace
 
 
@@ -111,6 +112,8 @@ class RunBatch:
         count = len(execution.quick_ends)
         self.quick = list(zip(runs, execution.quick_ends))
         self.run = runs[count]
+        for number in execution.connected:
+            runs[number].has_connected = True
         self.room.is_shared |= any(end.folder for end in execution.quick_ends)
         self.range.waiting[:0] = runs[count + 1 :]
         self.followers = []

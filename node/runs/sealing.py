@@ -13,7 +13,7 @@ from node.view.worker.known_jobs import KnownJob
 from records.ways import Way, way_of
 
 # Each imports only those before it.
-PATHS = (
+MODULES = program.modules_of(
     "node/kernel/namespaces.py",
     "node/kernel/rename_filter.py",
     "node/workspace/cache_names.py",
@@ -26,7 +26,6 @@ PATHS = (
     "node/view/seal/call_rules.py",
     "node/view/seal/seal_listener.py",
 )
-MODULES = [(path[:-3].replace("/", "."), program.source_of(path)) for path in PATHS]
 
 
 def sealing_for(

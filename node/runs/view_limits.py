@@ -31,8 +31,8 @@ ERRORS = {
     "a changed inode number": re.compile("Directory renamed before its status"),
 }
 INTERRUPTED = (
-    "a signal interrupted a rename. Unless the program tried again, a file has kept "
-    "its old name"
+    "a signal interrupted a rename, a lock or a connection. Unless the program tried "
+    "again, that has not taken place"
 )
 
 

@@ -32,6 +32,7 @@ from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of, void_by_p
 from node.runs.left_on_node import LeftOnNode
 from node.runs.lent_inputs import LentInputs
 from node.runs.live_files import LiveFiles, OutsidePart
+from node.runs.questions import Questions
 from node.runs.sealing import sealing_for
 from node.runs.view_session import ViewReport, ViewSession
 from node.view.directory_index import Scope
@@ -62,10 +63,12 @@ BATCH_GROWTH = 8  # A batch that was used up lets the next be this many times as
 LENT_FROM = 200
 
 # The code that a task's parent process needs to mount the view, and to reset it.
-SOURCES = [
-    program.source_of("node/kernel/namespaces.py"),
-    program.source_of("node/kernel/rename_filter.py"),
-]
+SOURCES = program.modules_of(
+    "node/kernel/namespaces.py",
+    "node/kernel/rename_filter.py",
+    "node/kernel/process_memory.py",
+    "node/kernel/question_filter.py",
+)
 UNDOING = program.source_of("node/view/writes/undoing.py")
 
 
@@ -85,6 +88,7 @@ class ViewWay:
         self._outside = OutsideFiles(views.slots.files.contents)
         self._layers: InputLayers | None = None
         self._lent: LentInputs | None = None  # once the view is ready
+        self._questions: Questions | None = None  # likewise
         self._earlier = NO_RESULTS.latest  # the results of earlier tasks
         self._lowers: list[str] = []  # of the directory, the highest first
         self._lower_root = ""
@@ -125,7 +129,10 @@ class ViewWay:
         )
         if any(self._record.needs.data):
             await self._check_lent(self._lent, plan["directory"])
-        view = self._entry(plan, self._lent)
+        self._questions = Questions(
+            directory.files.loop, session.job, self._record, self._way, self._recorder
+        )
+        view = self._entry(plan, self._lent)._replace(on_question=self._questions.take)
         if "sealed" in session.grant:
             sealing = await directory.slot.thread.submit(
                 sealing_for,
@@ -299,6 +306,8 @@ class ViewWay:
         is_over = runs[-1].is_last
         report = ViewReport()
         unanswered = None
+        if is_over and self._questions is not None:
+            await self._questions.settled()
         try:
             if session.sent_begin is not None:
                 has_succeeded = any(run.has_succeeded and run.is_wanted for run in runs)

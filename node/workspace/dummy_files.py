@@ -4,7 +4,9 @@ A run that opens, moves, links, changes or removes one is void. inotify(7) repor
 at once. It watches directories, because old kernels allow few watches, and misses a
 new hard link; so after the run each dummy's status is compared too.
 
-Only `tripped` may be used in the event loop.
+The same watches tell which inputs a run opens, whose originals may be locked.
+
+Only `tripped` and `take_opened` may be used in the event loop.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from __future__ import annotations
 import os
 import threading
 from contextlib import suppress
-from typing import Mapping
+from typing import Iterable, Mapping
 
 from leoronic.shared.file_status import Signature, has_signature, signature
 from node.contents.filesystem import set_mode, set_time, status_of
@@ -34,6 +36,8 @@ class DummyFiles:
         self._entries: Mapping[str, Entry] = {}
         self._inotify: inotify.Inotify | None = None
         self._first_used = ""
+        self._unopened: set[str] = set()  # inputs
+        self._opened: list[str] = []
         self._lock = threading.Lock()
 
     @property
@@ -62,31 +66,46 @@ class DummyFiles:
                 set_time(file.fileno(), wanted[path].time_ns)
                 self.signatures[path] = signature(os.fstat(file.fileno()))
 
-    def watch(self) -> None:
+    def watch(self, inputs: Iterable[str] = ()) -> None:
         """Begin to notice their use. If that is impossible, the run is void."""
-        if self.signatures:
-            try:
-                self._add_watches()
-            except OSError:  # no ctypes, or a limit
+        self._unopened = set()
+        unopened = set(inputs)
+        try:
+            if self.signatures or unopened:
+                self._add_watches([*self.signatures, *unopened])
+        except OSError:  # no ctypes, or a limit
+            if self.signatures:
                 self._first_used = EVERYTHING
                 return
         self.tripped()  # These events are our own.
         self._first_used = ""
+        self._unopened = unopened
+        self._opened = []
 
-    def _add_watches(self) -> None:
+    def _add_watches(self, paths: Iterable[str]) -> None:
         instance = self._inotify = self._inotify or inotify.Inotify()
-        for prefix in {path[: path.rfind("/") + 1] for path in self.signatures}:
+        for prefix in {path[: path.rfind("/") + 1] for path in paths}:
             instance.add(f"{self._top}/{prefix}", EVENTS, prefix)
 
     def tripped(self) -> str:
         """Return the first dummy that has been used, EVERYTHING, or ''."""
         with self._lock:
             for mask, path in self._inotify.events() if self._inotify else ():
-                if mask & inotify.OVERFLOW:
+                if mask & inotify.OVERFLOW and self.signatures:
                     self._first_used = self._first_used or EVERYTHING
                 elif path in self.signatures:
                     self._first_used = self._first_used or path
+                elif mask & inotify.OPEN and path in self._unopened:
+                    self._unopened.remove(path)
+                    self._opened.append(path)
         return self._first_used
+
+    def take_opened(self) -> list[str]:
+        """Return the inputs that `tripped` has newly found to be opened."""
+        with self._lock:
+            opened = self._opened
+            self._opened = []
+        return opened
 
     def used(self) -> str:
         """Like `tripped`, but also compare each status. The task must be gone."""

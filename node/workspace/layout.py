@@ -59,6 +59,7 @@ class Layout:
         self.is_confined = False  # it has links that an untrusted node made
         # All results of earlier tasks, by path. Other layouts may have the same object.
         self.earlier: dict[str, Entry] = NO_RESULTS.latest
+        self.watches_inputs = False  # The inputs that a run opens are to be noticed.
         self.dummies: dict[str, Entry] = {}  # files that are not in `items`
         self.lent: dict[
             str, Entry

@@ -142,7 +142,7 @@ class WorkspaceDirectory:
         self._set_attributes([*outdated, *others, *directories], generations)
         self._stand_ins.hold(entries)
         self._start_clock(sum(entry.size for entry in others))
-        self.dummies.watch()
+        self.dummies.watch(self._placed if layout.watches_inputs else ())
 
     def take_over(self, mode: int) -> None:
         """Empty the existing directory at its path, and use that with this mode."""

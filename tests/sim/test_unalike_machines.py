@@ -180,7 +180,7 @@ def test_a_check_does_not_count_as_a_retry():
         ("", {"is_for_one_machine": True}, {}, "that machine's programs"),
         ("", {"programs": NODE}, {}, "that machine's programs"),
         ("", {}, {"conditions": ("worker:tag old",)}, "that machine's programs"),
-        ("connects", {}, {}, "it had connected to another machine"),
+        ("connects", {}, {}, "it had connected to a server"),
     ],
 )
 def test_a_failure_that_may_not_be_repeated_is_not_checked(words, wishes, needs, why):

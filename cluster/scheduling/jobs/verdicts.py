@@ -121,7 +121,7 @@ def why_unchecked(
     if not submitter.may_repeat:
         return "it has --retries 0"
     if has_connected:
-        return "it had connected to another machine"
+        return "it had connected to a server"
     return "it had written to a shared disk" if has_written else ""
 
 
@@ -139,7 +139,7 @@ def _why_final(
     if kind in (Lack.DIRECT, Lack.REAL_PATH) and obstacle_to_direct(needs):
         return f"{reason}, and it cannot run directly: {obstacle_to_direct(needs)}"
     if end.connected:
-        return f"{reason}, after it had connected to another machine"
+        return f"{reason}, after it had connected to a server"
     is_stuck = kind is Lack.PROCESSOR or (kind is Lack.ROOM and not void.is_crowded)
     is_stranded = is_stuck and submitter.is_for_one_machine
     return reason if is_stranded or not submitter.may_repeat else ""

@@ -21,7 +21,7 @@ from node.kernel.mounts import have_mounts_changed
 from node.links.streams import Stream
 from node.loop import Loop
 from node.view import entries
-from node.view.caller import indexing
+from node.view.caller import indexing, local_use
 from node.view.caller.confirming import confirm
 from node.view.caller.file_source import FileSource, Requester, SourceSite
 from node.view.caller.job_queries import JobQueries
@@ -109,6 +109,10 @@ def _answer_one(
         seen = mapping(request.get("seen", {})).items()
         source.note_seen(requester, [(p, read[p], string(s)) for p, s in seen])
         return join_message(found)
+    if kind == "server":
+        return join_message({"is_there": local_use.has_server(request)})
+    if kind == "locks":
+        return join_message({"locked": local_use.first_locked(request)})
     if kind == "take":
         needed, optional = (
             list(map(string, sequence(request[name])))
@@ -266,7 +270,7 @@ class FileService:
             request = mapping(json.loads(data))
         except RecursionError:
             raise ValueError("that is not a request") from None
-        if not self._serves_views and request["ask"] != "take":
+        if not self._serves_views and request["ask"] not in ("take", "locks"):
             raise ValueError("this node serves no views")
         size, digest = sequence(request["index"])
         points = [disk.point for disk in parse_disks(request.get("disks", ()))]

@@ -14,11 +14,12 @@ import threading
 from contextlib import suppress
 from typing import Callable, Iterator
 
-from node.kernel.call_filter import CallFilter, answer, answer_on_same_core
+from node.kernel.call_filter import CallFilter, answer
 from node.kernel.namespaces import MS_RDONLY, call, overlay
 from node.kernel.rename_filter import (
     O_PATH,
     Renamer,
+    answer_on_same_core,
     check_still_waiting,
     listen,
     remove,
@@ -146,8 +147,7 @@ class Seal(Renamer):
 
     def _settle_in(self) -> bool:
         self._has_begun.wait()
-        with suppress(OSError):
-            answer_on_same_core(self._fd)
+        answer_on_same_core(self._fd)
         if not self._has_own_root:
             self._drop("breach", "its files cannot be examined")
             return False

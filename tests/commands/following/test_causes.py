@@ -89,7 +89,7 @@ UNCHECKED = "It was not checked on laptop, since "
     "detail, advice",
     [
         ({"sign": SUSPECT, "blame": runs_on("b")}, UNCHECKED + "it could not go there"),
-        ({"connected": True}, UNCHECKED + "it had connected to another machine"),
+        ({"connected": True}, UNCHECKED + "it had connected to a server"),
         ({"cause": TIMED_OUT, "node": "laptop"}, "Allow more with --timeout"),
         ({"node": "laptop"}, ""),
     ],

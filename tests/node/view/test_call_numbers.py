@@ -5,7 +5,7 @@ import ctypes
 import pytest
 
 from leoronic.on_node import system_calls
-from node.kernel import rename_filter
+from node.kernel import question_filter, rename_filter
 
 X86_64, I386, ARM, ARM64 = 0xC000003E, 0x40000003, 0x40000028, 0xC00000B7
 OTHER_NAMES = {"fstatat": ["newfstatat", "fstatat64"]}
@@ -46,6 +46,15 @@ def test_a_view_hears_of_every_rename(number_of, architecture):
         number_of(architecture, name) for name in ("rename", "renameat", "renameat2")
     )
     assert rename_filter.CALLS[architecture] == (plain or at, at, with_flags)
+
+
+@pytest.mark.parametrize("architecture", rename_filter.CALLS, ids=hex)
+def test_a_view_asks_about_the_right_calls(number_of, architecture):
+    theirs = {name: number_of(architecture, name) for name in question_filter.NAMES}
+    theirs["fcntl"] = number_of(architecture, "fcntl64") or theirs["fcntl"]
+    if architecture == I386:  # libseccomp gives the way through socketcall.
+        theirs.update(connect=362, sendto=369)
+    assert question_filter.NUMBERS[architecture] == tuple(filter(None, theirs.values()))
 
 
 def test_a_view_knows_the_number_of_seccomp(number_of):

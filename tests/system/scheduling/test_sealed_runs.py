@@ -21,8 +21,9 @@ SETTINGS_OF_NODES = {"LEORONIC_CORES": "24"}
 # An add keeps a task at home if it finds a server, or a path outside, in its code.
 PRELUDE = r"""
 S=$(tr % '\57' <<<SHARED) H=$(printenv HOME) HOST=127.0.$((0)).1
+is_first() { [[ $LEORONIC_NODE == *@WORKER ]]; }
 hold() {
-    [[ $LEORONIC_NODE == *@WORKER ]] || return 0
+    is_first || return 0
     : >"$S/held-$LEORONIC_TASK_ID"; flock -s "$S/gate" true
 }
 """
@@ -34,9 +35,9 @@ OFFER = "perl -MIO::Socket::UNIX -e 'IO::Socket::UNIX->new(Local => shift)'"
 BY_PIDFD = "perl -e 'open F, shift; syscall 424, fileno F, 34, 0, 0'"
 # Each script hides its errors, and has the reason for which its copy is dropped.
 EFFECTS = {
-    "post_first": (f"{POST}; hold", "it uses the network"),
-    "post_last": (f"hold; {POST}", "it uses the network"),
-    "talk": (f"hold; {TALK}", "it connects to"),
+    # Only the copy tries these two, since they would move the first run home.
+    "post": (f"hold; is_first || {POST}", "it uses the network"),
+    "talk": (f"hold; is_first || {TALK}", "it connects to"),
     "append": ('hold; echo append >>"$S/log"', "it writes to"),
     "link": ('hold; ln -s "$S/log" l; echo link >>l; rm l', "it writes to"),
     "trap": ("""trap 'echo trap >>"$S/log"' EXIT; hold""", "it writes to"),
@@ -149,7 +150,7 @@ def test_each_effect_happens_once_even_if_the_task_hides_errors(caller):
             for name, (_, reason) in EFFECTS.items():
                 assert reason in await_why(caller, ids[name], "no more copies"), name
         caller.check("leoronic_wait " + " ".join(ids) + "; leoronic_wait child")
-        assert (connections(web), connections(local)) == (2, 1)
+        assert (connections(web), connections(local)) == (0, 0)
         assert (fifo.read(99), counter.communicate()[0]) == (b"2\n3\n", b"11")
     assert (
         sorted((shared / "log").read_text().split()) == "append left link trap".split()

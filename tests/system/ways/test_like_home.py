@@ -1,8 +1,7 @@
-"""What a task finds besides files: rights, inodes, times, limits, servers and locks."""
+"""What a task finds besides files: rights, inodes, times and limits."""
 
 import os
 import shutil
-import socket
 import struct
 
 import pytest
@@ -158,27 +157,6 @@ def test_a_variable_that_awk_reads_is_sent_or_named(caller, words):
     run = "export SORT_KEY=2 API_KEY=3; leoronic_run"
     assert "add: --env API_KEY" in caller.sh(f"{run} --dry-run awk {words}")[2]
     assert caller.check(f"{run} --env API_KEY awk {words}") == "23\n"
-
-
-@in_ways(Way.FULL, Way.PLAIN)
-def test_only_the_callers_machine_can_use_its_server(caller):
-    caller.expect_ways(caller.way, Way.LOCAL)
-    with socket.socket() as server:
-        server.bind(("127.0.0.1", 0))
-        address = "localhost:%d" % server.getsockname()[1]
-        assert caller.check(f"leoronic_map echo http://{address}/{{}} -- 1")  # closed
-        server.listen()
-        _, task, err = caller.sh(f"leoronic_add echo http://{address}/a")
-    assert f"only this machine runs the job, since it uses {address}" in err
-    assert f"may run it: it uses {address}" in caller.check(f"leoronic_why {task}")
-    caller.check(f"leoronic_undrain; leoronic_wait {task}")
-
-
-@in_ways(Way.LOCAL)
-def test_a_lock_that_the_shell_holds_is_named(caller):
-    line = "leoronic_run flock -n lock true"
-    assert "is locked here" not in caller.sh(f"touch lock; {line}")[2]
-    assert "lock is locked here" in caller.sh(f"exec 9>lock; flock 9; {line}")[2]
 
 
 # --- outside the directory ------------------------------------------------------------

@@ -1,0 +1,208 @@
+"""Holding the system calls that mean something else in a view, and asking the node.
+
+This extends the filter of rename_filter.py, since a process can have only one listener.
+A held call becomes a *question*, which node/runs/questions.py answers:
+
+    tcp PID HOST PORT     it connects, or sends a datagram (udp)
+    unix PID NAME         the same for a socket file, or an abstract name
+    lock PID PATH FILE    it takes a lock, or tests for one; FILE is DEVICE:INODE
+    room PID              it reserves more room in its view than the disk has
+
+Names and paths are in hex. The question travels with a pipe, into which the node writes
+an error number, or 0 to let the call proceed. If the node closes the pipe instead, the
+call stays held, because its run is being stopped.
+
+A task asks each allowed question once. It never asks about the system's own services,
+so an ordinary task does not wait for its node at all. A datagram that is addressed
+through sendmsg, and calls through io_uring, are not seen.
+
+The parent process of tasks gets this source from its node, with what it imports.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import select
+import socket
+import struct
+
+from node.kernel.process_memory import read_memory
+from node.kernel.rename_filter import (
+    ALLOW,
+    ANSWER,
+    CALLS,
+    JUMP_IF_EQUAL,
+    LOAD,
+    NOTIFY,
+    RETURN,
+    SEND,
+    Renamer,
+    answer_on_same_core,
+    as_c_int,
+    check_still_waiting,
+    rename_rules,
+)
+
+TYPE_CHECKING = False  # typing would slow the start
+if TYPE_CHECKING:
+    from typing import Callable, Sequence
+
+NAMES = "connect", "sendto", "flock", "fcntl", "fallocate", "socketcall"
+NUMBERS = {  # of those calls, by audit number. On 32 bits, fcntl is fcntl64.
+    0xC000003E: (42, 44, 73, 72, 285),  # x86-64
+    0x40000003: (362, 369, 143, 221, 324, 102),  # i386
+    0xC00000B7: (203, 206, 32, 25, 47),  # 64-bit ARM
+    0x40000028: (283, 290, 143, 221, 352),  # 32-bit ARM
+}
+IS_WIDE = 0x80000000  # in an audit number
+SOCKET_CALLS = {3: "connect", 11: "sendto"}
+LOCK_COMMANDS = 5, 6, 7, 12, 13, 14, 36, 37, 38  # F_GETLK, F_SETLK and their variants
+# The position of an argument, some values, and whether these are the ones to hold.
+HELD_WITH = {
+    "sendto": (5, (0,), False),
+    "fcntl": (1, LOCK_COMMANDS, True),
+    "fallocate": (1, (0, 1), True),  # Other modes free room.
+    "socketcall": (0, tuple(SOCKET_CALLS), True),
+}
+ARGUMENTS_AT = 16  # in a struct seccomp_data
+ADDRESS_BYTES_MAX = 128
+LOOK_S = 0.1  # between two looks at whether a call still waits for its answer
+
+# Each machine has its own name resolution, logging, desktop and GPU driver. Libraries
+# also connect to port 0, only to sort addresses.
+SYSTEM_PORTS = 0, 53, 514, 5353, 5355
+SYSTEM_SOCKETS = (
+    *("/run/nscd/", "/run/nslcd/", "/run/avahi-daemon/", "/run/systemd/", "/dev/log"),
+    *("/var/lib/sss/", "/run/samba/winbindd/", "/run/dbus/", "/tmp/dbus-"),
+    *("/tmp/.X11-unix/", "/tmp/.ICE-unix/", "/run/nvidia", "/tmp/nvidia"),
+)
+DESKTOP_SOCKETS = "bus", "at-spi/", "wayland-", "pulse/", "pipewire-"  # in /run/user/N
+
+
+def _rules() -> bytes:
+    """Return instructions that hold our calls, and pass the others on to the next."""
+    rules = []
+    for architecture, numbers in NUMBERS.items():
+        block = [(LOAD, 0, 0, 0)]
+        for name, number in zip(NAMES, numbers):
+            verdict = _verdict_on(name)
+            block += [(JUMP_IF_EQUAL, 0, len(verdict), number), *verdict]
+        rules += [(LOAD, 0, 0, 4), (JUMP_IF_EQUAL, 0, len(block), architecture), *block]
+    return b"".join(struct.pack("HBBI", *rule) for rule in rules)
+
+
+def _verdict_on(name: str) -> list[tuple[int, int, int, int]]:
+    if name not in HELD_WITH:
+        return [(RETURN, 0, 0, NOTIFY)]
+    position, values, is_held = HELD_WITH[name]
+    tests = [(JUMP_IF_EQUAL, len(values) - i, 0, each) for i, each in enumerate(values)]
+    actions = (ALLOW, NOTIFY) if is_held else (NOTIFY, ALLOW)
+    ends = [(RETURN, 0, 0, action) for action in actions]
+    return [(LOAD, 0, 0, ARGUMENTS_AT + 8 * position), *tests, *ends]
+
+
+def _is_systems(path: str) -> bool:
+    path = path[len("/var") :] if path.startswith("/var/run/") else path
+    if path.startswith("/run/user/"):
+        return path.split("/", 4)[-1].startswith(DESKTOP_SOCKETS)
+    return path.startswith(SYSTEM_SOCKETS)
+
+
+def _about_address(pid: int, fd: int, pointer: int, size: int) -> tuple[str, ...]:
+    address = read_memory(pid, pointer, min(as_c_int(size), ADDRESS_BYTES_MAX))
+    (family,) = struct.unpack_from("H", address)
+    if family == socket.AF_UNIX:
+        is_abstract = address[2:3] == b"\0"
+        name = address[2:] if is_abstract else address[2:].partition(b"\0")[0]
+        if not name.startswith((b"\0", b"/")):
+            name = os.path.join(os.readlink(b"/proc/%d/cwd" % pid), name)
+        is_systems = _is_systems(name.lstrip(b"\0").decode("utf-8", "replace"))
+        return () if is_systems else ("unix", name.hex())
+    port = int.from_bytes(address[2:4], "big")
+    if family not in (socket.AF_INET, socket.AF_INET6) or port in SYSTEM_PORTS:
+        return ()
+    host = address[4:8] if family == socket.AF_INET else address[8:24]
+    try:
+        protocol = os.getxattr(f"/proc/{pid}/fd/{fd}", "system.sockprotoname")
+    except PermissionError:  # The process guards its secrets, as ssh does.
+        protocol = b"TCP"
+    return "tcp" if b"TCP" in protocol else "udp", host.hex(), str(port)
+
+
+class Questioner(Renamer):
+    """Also asks about the held calls of all that the creating thread starts later.
+
+    `send` passes a line and a descriptor to the node.
+    """
+
+    def __init__(self, send: Callable[[str, int], None]) -> None:
+        self._send = send
+        self._allowed: set[tuple[str, ...]] = set()
+        super().__init__()
+
+    def on_task(self) -> None:
+        """Learn that a task is about to start."""
+        self._allowed = set()
+
+    def _instructions(self) -> bytes:
+        return _rules() + rename_rules()
+
+    def _settle_in(self) -> bool:
+        has_listener = super()._settle_in()
+        answer_on_same_core(self._fd)
+        return has_listener
+
+    def _answer(self, number: int, pid: int, call: int, kind: int, *words: int) -> None:
+        if call in CALLS[kind]:
+            return super()._answer(number, pid, call, kind, *words)
+        name = NAMES[NUMBERS[kind].index(call)]
+        try:
+            question = self._question(name, pid, bool(kind & IS_WIDE), words)
+        except (OSError, struct.error):  # The kernel finds a bad argument too.
+            question = ()
+        error = 0
+        if question and question not in self._allowed:
+            answer = self._ask(number, pid, question)
+            if not answer:
+                return None
+            error = answer[0]
+            if not error:
+                self._allowed.add(question)
+        fcntl.ioctl(self._fd, SEND, ANSWER.pack(number, 0, -error, not error))
+
+    def _question(
+        self, name: str, pid: int, is_wide: bool, words: Sequence[int]
+    ) -> tuple[str, ...]:
+        """Return the words of a call's question without its pid, or none."""
+        if name == "socketcall":
+            name = SOCKET_CALLS[as_c_int(words[0])]
+            words = struct.unpack("6I", read_memory(pid, words[1], 24))
+        fd = as_c_int(words[0])
+        if name in ("connect", "sendto"):
+            pointer, size = words[1:3] if name == "connect" else words[4:6]
+            return _about_address(pid, fd, pointer, size)
+        file = b"/proc/%d/fd/%d" % (pid, fd)
+        status = os.stat(file)
+        if name != "fallocate":
+            return "lock", os.readlink(file).hex(), f"{status.st_dev}:{status.st_ino}"
+        size = words[3] if is_wide else words[4] + (words[5] << 32)
+        if status.st_dev not in self._devices:
+            return ()
+        disk = os.statvfs(file)
+        room = disk.f_bavail * disk.f_frsize + status.st_blocks * 512
+        return ("room",) if disk.f_blocks and size > room else ()
+
+    def _ask(self, number: int, pid: int, question: Sequence[str]) -> bytes:
+        """Return the node's answer. Raises OSError once the call has ended."""
+        reader, writer = os.pipe()
+        try:
+            try:
+                self._send(" ".join([question[0], str(pid), *question[1:]]), writer)
+            finally:
+                os.close(writer)
+            while not select.select([reader], [], [], LOOK_S)[0]:
+                check_still_waiting(self._fd, number)
+            return os.read(reader, 1)
+        finally:
+            os.close(reader)

@@ -1,0 +1,226 @@
+"""The node's answers to what a task asks through question_filter.py (D20).
+
+A connection is judged by who would take it:
+
+    who listens                          on the caller's machine   elsewhere
+    -----------------------------------  ------------------------  -----------------
+    the task itself, or this node        proceeds                  proceeds
+    a program of the caller's machine    proceeds, and is noted    void, for home
+    only another program of this one     -                         is refused
+    another machine                      proceeds, and is noted    the same
+
+A run whose connection has been noted is not repeated (verdicts.py). A task that has
+asked for this machine or its programs uses its servers, as if it were at home. A view
+hides the socket files of its directory, even at home, so those need a direct run.
+
+A task locks its own copy of a file. So it is void if the original is locked for
+writing. A caller that does not answer is taken to be switched off, and to hold no lock.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+from typing import Sequence
+
+from leoronic.shared.file_status import is_touched_since
+from node.futures import LoopFuture, spawn
+from node.kernel import listeners
+from node.kernel.mounts import boot_id
+from node.kernel.processes import ProcessTable
+from node.loop import Loop
+from node.running.interfaces import CallQuestion, LackRecorder
+from node.view.places import cache_around, child_of, is_within
+from node.view.view_frames import Head
+from node.view.worker.known_jobs import KnownJob
+from records.compat import NamedTuple
+from records.ended import OUT_OF_ROOM, Lack
+from records.record import Record
+from records.ways import Way, asks_for_nodes_programs
+
+PROCEED = 0
+FOR_A_PORT = ". To use other machines, write your machine's address"
+
+
+class LocalServer(NamedTuple):
+    """An address that each machine has for itself."""
+
+    request: Head  # asks the caller whether it has a server there
+    shown: str
+    is_taken: bool  # Another program of this machine listens there.
+    refusal: int = errno.ECONNREFUSED
+
+
+class Questions:
+    """Judges the connections and locks of one batch's runs."""
+
+    def __init__(
+        self,
+        loop: Loop,
+        job: KnownJob,
+        record: Record,
+        way: Way,
+        recorder: LackRecorder,
+    ) -> None:
+        self._loop = loop
+        self._job = job
+        self._record = record
+        self._way = way
+        self._recorder = recorder
+        self._open: list[LoopFuture[None]] = []
+
+    def take(self, question: CallQuestion) -> None:
+        """Answer a question, or close it once its run is void."""
+        spawn(self._answer(question, self._begin()))
+
+    def on_opened(self, names: Sequence[str]) -> None:
+        """Check the originals of some files that a run without a view has opened."""
+
+        async def check(done: LoopFuture[None]) -> None:
+            try:
+                await self._check_locks(self._job.index.scope.directory, names)
+            finally:
+                done.resolve(None)
+
+        spawn(check(self._begin()))
+
+    async def settled(self) -> None:
+        """Wait until the recorder knows all that the questions so far reveal."""
+        while self._open:
+            await self._open.pop()
+
+    def _begin(self) -> LoopFuture[None]:
+        done: LoopFuture[None] = LoopFuture()
+        self._open = [*(each for each in self._open if not each.is_done), done]
+        return done
+
+    async def _answer(self, question: CallQuestion, done: LoopFuture[None]) -> None:
+        error = None
+        try:
+            if self._recorder.void is None:
+                error = await self._judge(question)
+        except (OSError, RuntimeError):
+            self._recorder.note("one of its calls could not be examined", Lack.SERVER)
+        finally:
+            question.answer(None if self._recorder.void else error)
+            done.resolve(None)
+
+    async def _judge(self, question: CallQuestion) -> int:
+        if question.kind == "room":
+            self._recorder.note(OUT_OF_ROOM, Lack.ROOM)
+            return PROCEED
+        subject = bytes.fromhex(question.words[0])
+        if question.kind == "lock":
+            if self._is_copy(os.fsdecode(subject)):
+                folder, name = os.path.split(os.fsdecode(subject))
+                await self._check_locks(
+                    folder, [name], f"{boot_id()} {question.words[1]}"
+                )
+            return PROCEED
+        parent = self._recorder.parent_pid
+        if question.kind == "unix":
+            server = await self._loop.in_thread(_at_name, question, subject, parent)
+            return await self._use(server, question)
+        host = listeners.plain_host(subject)
+        if not (listeners.is_loopback(host) or listeners.is_this_machine(host)):
+            question.on_connected()
+            return PROCEED
+        server = await self._loop.in_thread(_at_port, question, host, parent)
+        if server is not None and not listeners.is_loopback(host):  # named on purpose
+            question.on_connected()
+            return PROCEED
+        return await self._use(server, question)
+
+    # --- servers ----------------------------------------------------------------------
+
+    async def _use(self, server: LocalServer | None, question: CallQuestion) -> int:
+        if server is None:
+            return PROCEED
+        path = str(server.request["path"])
+        is_file = server.request["protocol"] == "file"
+        is_hidden = is_file and is_within(path, self._job.index.scope.directory)
+        if self._keeps_servers and not is_hidden:
+            if server.is_taken:
+                question.on_connected()
+            return PROCEED
+        head, _ = await self._job.ask({"ask": "server", **server.request})
+        if "is_there" not in head:
+            silence = f"{self._record.adder} does not answer"
+            self._recorder.note(f"it uses {server.shown}, and {silence}", Lack.CALLER)
+        elif head["is_there"]:
+            advice = "" if question.kind == "unix" else FOR_A_PORT
+            self._recorder.note(
+                f"it uses your server at {server.shown}{advice}", Lack.HOME
+            )
+        return server.refusal if server.is_taken else PROCEED
+
+    @property
+    def _keeps_servers(self) -> bool:
+        needs = self._record.needs
+        submitter = needs.submitter
+        if submitter is None or self._way is Way.LOCAL:
+            return True
+        return submitter.is_for_one_machine or asks_for_nodes_programs(needs, submitter)
+
+    # --- locks ------------------------------------------------------------------------
+
+    def _is_copy(self, path: str) -> bool:
+        """Return whether a file stands for one of the caller's, and is no cache."""
+        scope = self._job.index.scope
+        is_callers = self._way is Way.FULL or is_within(path, scope.directory)
+        return is_callers and path[0] == "/" and not cache_around(path, scope.home)
+
+    async def _check_locks(
+        self, folder: str, names: Sequence[str], own: str = ""
+    ) -> None:
+        request: Head = {"ask": "locks", "path": folder, "names": names, "own": own}
+        head, _ = await self._job.ask(request)
+        if head.get("locked"):
+            path = child_of(folder, str(head["locked"]))
+            shown = self._job.index.scope.shown_path(path)
+            self._recorder.note(f"it uses {shown}, which is locked", Lack.DIRECT)
+
+
+def _at_port(
+    question: CallQuestion, host: bytes, parent: int | None
+) -> LocalServer | None:
+    """In a thread: describe a port, unless the task or its node listens there."""
+    port = int(question.words[1])
+    found = listeners.listeners_at(question.kind, host, port)
+    if _are_own(found, parent):
+        return None
+    request = {"protocol": question.kind, "address": host.hex(), "port": port}
+    shown = socket.inet_ntoa(host) if len(host) == 4 else "[::1]"
+    return LocalServer({**request, "path": "/"}, f"{shown}:{port}", bool(found))
+
+
+def _at_name(
+    question: CallQuestion, name: bytes, parent: int | None
+) -> LocalServer | None:
+    """In a thread: like `_at_port`, for a Unix socket."""
+    if name.startswith(b"\0"):
+        found = listeners.listeners_named(name)
+        request: Head = {"protocol": "abstract", "address": name.hex(), "path": "/"}
+        shown = name.replace(b"\0", b"@").decode("utf-8", "replace")
+        return (
+            None
+            if _are_own(found, parent)
+            else LocalServer(request, shown, bool(found))
+        )
+    status = listeners.socket_file_at(b"/proc/%d/root%s" % (question.pid, name))
+    # The kernel's table has such a name only as it was typed, so its age must tell.
+    if status is not None and is_touched_since(status, question.since_ns):
+        return None
+    path = "/" + os.path.normpath(os.fsdecode(name)).lstrip("/")
+    request = {"protocol": "file", "path": path}
+    return LocalServer(request, path, status is not None, errno.ENOENT)
+
+
+def _are_own(inodes: set[int], parent: int | None) -> bool:
+    """Return whether this node, or the task below a parent, has one of some sockets."""
+    if not inodes:
+        return False
+    task = ProcessTable([parent]).of_task(parent, -1) if parent else []
+    pids = [os.getpid(), *(process.pid for process in task)]
+    return not inodes.isdisjoint(listeners.sockets_of(pids))
