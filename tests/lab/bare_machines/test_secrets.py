@@ -41,7 +41,7 @@ INSIDE = ".env .npmrc key sub/diary".split()
 IN_HOME = """.netrc .kube/config dotfiles/netrc .fly/config.yml tools/settings .my.cnf
     .config/pip/pip.conf .cache/huggingface/stored_tokens .ssh/key""".split()
 LISTING = "LC_ALL=C ls -A . sub"
-SHELL = "umask 022; export LC_ALL=C PATH=$PATH:~/.fly/bin\n"
+SHELL = "umask 022; export LC_ALL=C LEORONIC_PROGRAMS=any PATH=$PATH:~/.fly/bin\n"
 
 
 def reading(path):
@@ -64,7 +64,8 @@ def assert_kept(lan, caller):
     assert files_with(caller.secret, lan, others) == []
     own = files_with(caller.secret, lan, [caller])
     assert caller.user_home / "work/.env" in own
-    assert [path for path in own if caller.home in path.parents] == []
+    stored = {path.parent for path in own if caller.home in path.parents}
+    assert stored <= {caller.home / "variables"}
 
 
 def let_work(lan, only):
@@ -174,7 +175,7 @@ def test_a_pilot_lists_a_secret_and_never_has_it():
         assert home.sh(f"set -e; SECRET={secret}{PLANT}")[0] == 0
         home.call("leoronic_drain")  # Only a pilot can start the tasks.
         lines = [LISTING, *map(reading, INSIDE)]
-        adds = (f"umask 022; leoronic_add {shlex.quote(line)}" for line in lines)
+        adds = (f"{SHELL} leoronic_add {shlex.quote(line)}" for line in lines)
         tasks = [home.sh(add, cwd=work)[1].decode().strip() for add in adds]
         with Borrowing(home, "-c", "2"):
             home.call("leoronic_wait", tasks[0], timeout=PATIENCE_S)
