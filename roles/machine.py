@@ -343,6 +343,7 @@ class Machine(Generic[CoreT]):
             ],
             "may_sleep": self.sharing.may_sleep(),
             "system": self.core.me.system,
+            "site": self.core.executor.offer["site"],
             "launcher": os.path.join(program.FOLDER, program.LAUNCHER),
         }
 

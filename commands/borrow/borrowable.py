@@ -106,7 +106,7 @@ def _future_pilot(core: Core, cores: int, memory: int, lease_s: int) -> Worker:
     facts["cores"], facts["memory"] = cores, memory or NUMBER_MAX
     facts["free_disk"], facts["lease"] = NUMBER_MAX, max(lease_s, 1)
     facts["holds"] = [each for each in core.scheduler.wanted if _may_hold(each)]
-    facts["awaits"], facts["resources"] = [], {}
+    facts["awaits"], facts["resources"], facts["site"] = [], {}, BORROWED
     return Worker(BORROWED, Runs(), facts, BORROWED)
 
 

@@ -44,6 +44,7 @@ class NodeReport(LoginNode, total=False):
     refused: str  # why it has last set aside a record from another node
     may_sleep: str  # polkit's folder, if that has refused to keep its machine awake
     system: str
+    site: str  # equal for nodes that see the same files
     launcher: str  # its path
 
     port: int
@@ -113,7 +114,7 @@ async def doctor(call: Call) -> int:
             _note_on_views(report, here, bool(call.width)), _note_on_sleep(report)
         ):
             call.line(line)
-    for line in _note_on_programs(call):
+    for line in _note_on_programs(reports, call.ghost or call.core.me.node_id):
         call.line(line)
     verdict = counted(count, "problem") if count else "all is well"
     viewless = sum(map(lacks_views, reports))
@@ -128,18 +129,17 @@ async def doctor(call: Call) -> int:
     return 1 if count else 0
 
 
-def _note_on_programs(call: Call) -> Iterator[str]:
+def _note_on_programs(reports: list[NodeReport], caller: str) -> Iterator[str]:
     """Name the machines that get no job of the caller's without an option."""
-    workers = call.core.scheduler.workers.values()
-    node = call.ghost or call.core.me.node_id
-    own = next((each for each in workers if each.node_id == node), None)
+    own = next((each for each in reports if each["id"] == caller), None)
     names = sorted(
-        each.name
-        for each in workers
-        if own and each.site != own.site and each.is_permanent
-        if each.viewless
-        or each.architecture != own.architecture
-        or own.viewless == IS_OFF
+        each["name"]
+        for each in reports
+        if own and "site" in each and each["site"] != own.get("site")
+        if is_managed(each["tags"])
+        if each["no_view"]
+        or each["architecture"] != own["architecture"]
+        or own["no_view"] == IS_OFF
     )
     if names:
         yield f"Your jobs leave out {listed(names)}, where your programs cannot run."

@@ -350,7 +350,10 @@ def test_the_examples_of_the_manual_print_the_same_data(tmp_path):
             (node.top / "leoronic").symlink_to(program)  # The manual's ~/leoronic
             lines = ["{ %s\n} 2>/dev/null" % command for command, _ in steps]
             found = answers(node, lines, cwd=directory)
-        return {line: (code, normal(text)) for line, (code, text) in found.items()}
+        return {
+            line: (code, normal(text.replace(str(node.top), "~")))
+            for line, (code, text) in found.items()
+        }
 
     release = checkout(LAST_RELEASE)
     pages = [release / "README.md", *release.glob("docs/**/*.md")]

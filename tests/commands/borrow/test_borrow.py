@@ -140,8 +140,10 @@ def test_pilots_get_no_variables_and_none_starts_for_a_task_it_cannot_run(lab, h
     tools = home.top / "tools"
     tools.mkdir()
     shutil.copy("/bin/echo", str(tools / "own"))
-    begin = "export N=3 PATH=$HOME/tools:$PATH; leoronic_drain; "
+    begin = "export N=3 PATH=$HOME/tools:$PATH LEORONIC_PROGRAMS=any; leoronic_drain; "
     with Borrowing(home, "--idle", "5s") as borrow:
+        shell(home, "leoronic_drain; leoronic_add true")
+        borrow.await_saying("1 task needing your programs (add --programs any")
         shell(home, begin + "leoronic_add --name reads 'echo $N'")
         borrow.await_saying("1 task needing variables that --env does not name")
         shell(home, begin + "leoronic_add --name hides 'own 4 | cat'")

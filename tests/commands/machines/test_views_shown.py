@@ -35,7 +35,8 @@ def comrade():
 
     async def answer(to, service, patience):
         if service is Service.HEALTH:
-            return {"wall": time.time()}
+            site = comrade.core.members.facts_of(to)["site"]
+            return {"wall": time.time(), "site": site}
         rows = node_rows(comrade.core).items()
         return {"nodes": [dict(row, id=node_id) for node_id, row in rows]}
 
