@@ -16,6 +16,7 @@ from typing import Container, Iterable, Iterator
 
 from commands.port.remote_work import SiteUnreachable
 from commands.software.survey import HASH_CHARS, Survey
+from node.contents.filesystem import keeping_atime
 from node.store.home_variables import LOST, HomeVariables
 from node.view.caller.indexing import signing_key
 
@@ -62,7 +63,7 @@ def _small_texts(paths: Iterable[str]) -> Iterator[bytes]:
         with suppress(OSError):
             status = os.stat(path)
             if stat.S_ISREG(status.st_mode) and 0 < status.st_size <= TEXT_BYTES_MAX:
-                with open(path, "rb", 0) as file:
+                with open(path, "rb", 0, opener=keeping_atime) as file:
                     head = file.read(HEAD_BYTES)
                     if b"\0" not in head:
                         yield head + file.read(TEXT_BYTES_MAX)

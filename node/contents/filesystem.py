@@ -34,15 +34,17 @@ def outline(path: str) -> str:
     return "/".join(name.rstrip(". ") for name in path.upper().split("/"))
 
 
+def keeping_atime(path: str, flags: int) -> int:
+    """Open a file so that it keeps its access time, which a task may ask for."""
+    try:
+        return os.open(path, flags | os.O_NOATIME)
+    except PermissionError:  # Only its owner may do that.
+        return os.open(path, flags)
+
+
 def unchanging_pieces(path: str) -> Generator[bytes, None, None]:
     """Yield the bytes of a regular file. Raises OSError if it changes meanwhile."""
-    flags = os.O_RDONLY | os.O_NONBLOCK  # a FIFO must not block us
-    try:
-        fd = os.open(
-            path, flags | os.O_NOATIME
-        )  # A task may ask when it was last read.
-    except PermissionError:  # Only its owner may do that.
-        fd = os.open(path, flags)
+    fd = keeping_atime(path, os.O_RDONLY | os.O_NONBLOCK)  # a FIFO must not block us
     try:
         before = os.fstat(fd)
         if stat.S_ISDIR(before.st_mode):

@@ -174,8 +174,9 @@ def test_a_name_that_a_closed_folder_lacks_is_absent(caller, work):
 def test_a_line_that_uses_access_times_has_the_real_ones(caller):
     caller.check("mkdir d; echo a | tee d/a d/new >.b; touch -d @5 d/a .b")
     caller.check("leoronic_undrain; leoronic_run 'find d -atime +30 -delete'")
-    (caller.folder / "s").write_text("unlink grep { (stat)[8] < 9 } qw(d/new .b)")
-    assert caller.check("leoronic_run perl s; find -type f | sort") == "./d/new\n./s\n"
+    (caller.folder / "s").write_text("unlink grep { -A $_ > 30 } qw(d/new .b)")
+    script = "MY_TOKEN=x leoronic_run perl s .b; find -type f | sort"
+    assert caller.check(script) == "./d/new\n./s\n"
     caller.expect_ways(Way.DIRECT)
 
 
