@@ -60,7 +60,7 @@ def test_only_the_rows_that_run_are_sent(caller, copying, from_ghost):
     for change, printed, sent in [
         (":", "", ()),
         (SAME_SIZE_AND_TIME.format("in/7"), "7 0\n", ["in/7"]),
-        ("echo edited >out/4", "4 4\n", ["in/4"]),
+        ("echo edited >out/4", "", ()),
         ("echo a >in/a", "10 a\n", ["in/a"]),
     ]:
         code, out, err = caller.sh(f"{change}; {line}", from_ghost=from_ghost)
@@ -133,9 +133,9 @@ def test_the_same_line_attaches_to_unfinished_tasks_and_adds_new_rows(caller):
 
 
 @plain
-def test_a_file_that_all_tasks_write_is_no_change_until_the_user_edits_it(caller):
+def test_a_file_that_all_tasks_write_is_no_change_even_if_the_user_edits_it(caller):
     line = resume("'echo {} >last; cat {}'").replace("in/?", "in/*")
     caller.check(f"{FILES} for n in {{10..30}}; do echo $n >in/$n; done; {line}")
     code, out, err = caller.sh(line)
     assert (code, out) == (0, "") and "skipping 30 values" in err, err
-    assert len(caller.check(f"echo edited >last; {line}").split()) == 30
+    assert caller.check(f"echo edited >last; {line} cat last") == "edited\n"
