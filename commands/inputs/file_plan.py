@@ -193,7 +193,8 @@ class FilePlan:
         return Claims(
             outside=self._selector.named_outside,
             share=self.share,
-            sent=sent - (self.unnamed - self._tree.followed),  # A view follows those too.
+            sent=sent
+            - (self.unnamed - self._tree.followed),  # A view follows those too.
             unignored=too_large | self._selector.unsent_folders,
             unlisted=self._request.variables.get(UNLISTED, ""),
             consent=self.privacy.consent,

@@ -10,9 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from commands.following.progress import MUST_STAY
 from tests.support.clusters.distant_worker import distant_cluster
 from tests.support.helpers import until
 from tests.support.samples.secrets import files_with, made_up
+
+pytestmark = pytest.mark.rotates("cluster")
 
 STAYS = "only this machine runs the job, since it "
 
@@ -297,6 +300,22 @@ def test_an_unnamed_file_keeps_its_version(user, place):
     user.check(f"rm -r lib; leoronic_undrain {node.address}; leoronic_wait edited gone")
     user.check(f"leoronic_undrain {user.cluster.worker.address}")
     assert user.check("leoronic_logs edited; leoronic_logs gone") == "1\n22\n"
+
+
+def test_a_job_with_unnamed_files_finishes_alone_once_its_caller_may_leave(user):
+    worker = user.cluster.worker
+    user.only_worker()
+    line = "--at-most 1 --name job 'sh main.sh {}; sleep 0.3' -- {1..15}"
+    user.check(f"""echo '. ./part.sh' >main.sh; echo 'echo 1' >part.sh
+        leoronic_map --no-wait {line}""")
+    until("it may leave", lambda: MUST_STAY not in user.check("leoronic_why job 2>&1"))
+    user.node.stop()
+    try:
+        assert "waiting" in worker.states().values()
+        until("all are done", lambda: set(worker.states().values()) == {"done"})
+        assert worker.call("leoronic_logs", "job").split() == ["1"] * 15
+    finally:
+        user.node.start()
 
 
 def test_a_step_sees_the_users_edit_of_an_unnamed_result(user):
