@@ -108,7 +108,8 @@ def decide(
         return conflict
     if is_equal:
         return Action.REFRESH
-    if occupant.edited is not None and occupant.edited.task == origin.task:
+    is_later_try = origin.key not in ("", origin.task)
+    if is_later_try and occupant.edited and occupant.edited.task == origin.task:
         return Action.BACK_UP  # The task may have been given the file, and not read it.
     provenance = occupant.delivered.provenance if occupant.delivered else None
     if provenance is Provenance.LEFTOVER:

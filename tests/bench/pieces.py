@@ -35,7 +35,8 @@ def sent_by(tool, kind, data):
                 machine.env["LEORONIC_VIEW"] = "off"
             bed.start_leoronic()
             bed.run("leoronic_drain")
-            line = f"leoronic_map --pipepart data --block 1M {form.ours} {task}"
+            line = "leoronic_map --programs any --pipepart data --block 1M "
+            line += f"{form.ours} {task}"
         before = bed.sent_bytes()
         bed.run(f"{line} >../out; test -s ../out; {task} data | cmp - ../out")
         return f"{(bed.sent_bytes() - before) / 1e6:.1f}"

@@ -153,7 +153,7 @@ def measure_colds(rows):
 
 def short_task_ms(rounds):
     """Return the time per task of a map of `true`, with a view and without one."""
-    with bare_lan(Setup(), Setup(has_views=False)) as lan:
+    with bare_lan(Setup(), Setup(has_views=False), programs="any") as lan:
         caller, folder = lan.first, lan.first.folder("work")
         job = f"leoronic_map --alone 'true {{}}' -- $(seq {SHORT_TASKS})"
 

@@ -112,7 +112,7 @@ class TestAmongArmMachines:
 @pytest.mark.parametrize("architecture", OTHERS)
 def test_beside_an_x86_laptop_it_takes_what_it_has_the_programs_for(architecture):
     with old_computer(OTHERS[architecture]) as (laptop, old2):
-        user = User(laptop)
+        user = User(laptop, "export LEORONIC_PROGRAMS=any")
         said = user("leoronic_join bob@old2; leoronic_drain")
         assert f"another architecture: {architecture}" in said and "install" in said
         said = user("mkdir a; cd a; seq 2 >n; leoronic_run 'sort -r n; uname -m'")
@@ -128,9 +128,9 @@ def test_beside_an_x86_laptop_it_takes_what_it_has_the_programs_for(architecture
 
         user("mkdir p; cd p; cp /bin/echo say; leoronic_add --name named './say 1 >1'")
         user(f"mkdir h; cd h; cp /bin/echo .say; echo {shlex.quote(HIDDEN)} >s")
-        user("cd h; leoronic_add --name hidden bash s")
-        for job in "named", "hidden":
-            await_reason(user, job, "it lacks the architecture")
+        user("cd h; LEORONIC_PROGRAMS= leoronic_add --name hidden bash s")
+        await_reason(user, "named", "it lacks the architecture")
+        await_reason(user, "hidden", "the job uses the programs of")
         user("leoronic_undrain; leoronic_wait")
         assert user("cat p/1 h/2") == "1\n2\n"
         user.leave(old2)

@@ -28,7 +28,7 @@ leoronic_map --pipepart in --block 3G 'tr -d "\\0"'"""
 def test_files_and_streams_of_over_4_gib_arrive_whole(caller, worker, monkeypatch):
     # The copies would fill the RAM disk of a parallel run, and the output would be cut.
     monkeypatch.setattr(tempfile, "tempdir", "/var/tmp")
-    with bare_lan(worker, first=caller, rate="") as lan:
+    with bare_lan(worker, first=caller, rate="", programs="any") as lan:
         home = lan.first.folder("w")
         assert lan.first.check(MAKE_OVER_4_GIB + FILES, home, 1400) == "i686\nsame\n"
         marks = lan.first.check(STREAMS, home / "large", 1400).split()[1::2]

@@ -112,7 +112,7 @@ def call():
 
 print(*Cluster("kept").submit(call).result())
 """
-    with bare_lan(worker) as lan:
+    with bare_lan(worker, programs="any") as lan:
         caller, (old,) = lan.first, lan.workers
         (install(caller) / "rare.py").write_text("__version__ = '2.4'")
         old.check(

@@ -333,15 +333,17 @@ def _make_devices(folder):
 
 
 @contextmanager
-def bare_lan(*others, first=CALLER, rate=FAST_ETHERNET, is_drained=True):
+def bare_lan(*others, first=CALLER, rate=FAST_ETHERNET, is_drained=True, programs=""):
     """Start a comrade as the first machine, and one more machine for each Setup.
 
     `rate` limits every link, unless it is ''. With `is_drained`, callers do not work.
+    `programs` is LEORONIC_PROGRAMS in the shells of the first machine.
     """
     netlab.require()
     lan = BareLan()
     try:
         lan.build(first, others, rate)
+        lan.first.env["LEORONIC_PROGRAMS"] = programs
         if is_drained:
             lan.drain_callers()
         yield lan

@@ -189,11 +189,12 @@ class EmulatedLaptop(OldComputer):
 class User:
     """Types on the laptop, and prints the session."""
 
-    def __init__(self, laptop):
+    def __init__(self, laptop, profile=""):
         self.laptop = laptop
+        self._start = f"exec 2>&1; set -e; cd ~; {profile}\n"
 
     def __call__(self, script, code=0):
-        done, out, _ = self.laptop.sh("exec 2>&1; set -e; cd ~\n" + script, 1500)
+        done, out, _ = self.laptop.sh(self._start + script, 1500)
         print(f"$ {script}\n{out.decode()}", flush=True)
         assert done == code, out.decode()
         return out.decode()
