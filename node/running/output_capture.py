@@ -100,6 +100,11 @@ class Output:
         small[digest] = self.head
         return self.size, digest
 
+    def forget(self) -> None:
+        """Make `keep` take it for empty."""
+        self.size = 0
+        self.head = b""
+
     def discard(self) -> None:
         """Remove its file, unless the store has taken it."""
         if self.has_file:

@@ -22,7 +22,7 @@ from node.software.equipping import has_older_processor
 from node.software.old_processor import refusal_in
 from records.compat import NamedTuple
 from records.ended import DELETED, OUT_OF_ROOM, Ended, Lack, Void
-from records.record import NO_CONTENT, Content, Record
+from records.record import Content, Record
 from records.units import format_size
 
 PARENT_LOST = "the parent process of its range has ended"
@@ -214,6 +214,8 @@ class Judge:
         small: dict[str, bytes],
     ) -> Ended:
         """Add a run's outputs and results to its end, and its small ones to `small`."""
+        if ended.void is not None and ended.void.kind in (Lack.FILE, Lack.INPUT):
+            run.capture.out.forget()  # It may have the zeros that stood for those.
         try:
             if run.capture.is_on_disk:
                 out, err = await self._output_thread.submit(run.capture.keep, small)
@@ -226,8 +228,6 @@ class Judge:
         failure = collected.failure or _cut_output(run, ended)
         if failure:
             ended = ended._replace(exit=ended.exit or 1, cause=failure)
-        if ended.void is not None and ended.void.kind in (Lack.FILE, Lack.INPUT):
-            out = NO_CONTENT  # It may have printed the zeros that stood for those.
         return ended._replace(
             out=Content(*out),
             err=Content(*err),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Callable, Hashable, Mapping, Sequence, Tuple, TypeVar
 
 from node.futures import Event
@@ -30,6 +31,7 @@ FRESH_S = 1.0  # a job's setting is made again after this, since programs come a
 ANSWER_S = 10.0  # looking through the PATH takes seconds on a cold old disk
 IDLE_S = 60.0  # after the last run, settings are kept this long
 SETTINGS_MAX = 16
+SPLIT_BY_BASH = re.compile(r"[\s*?\[]")  # in the value of an unquoted variable
 
 
 def has_older_processor(needs: Needs) -> bool:
@@ -80,6 +82,9 @@ class Equipment:
         recorder.note(setting.missing_path, Lack.PATH)
         recorder.note(LOST if setting.is_lost else "", Lack.VERSION)
         variables = dict(setting.variables)
+        is_fragile = setting.redirected and SPLIT_BY_BASH.search(task.directory)
+        if task.stray_path and is_fragile:
+            recorder.note("a variable has the path of its directory", Lack.REAL_PATH)
         if task.stray_path or not setting.is_callers:  # The directory has another path.
             for name, value in setting.redirected.items():
                 variables[name] = value.replace(profile.WORKSPACE_MARK, task.directory)

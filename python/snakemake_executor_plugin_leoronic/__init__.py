@@ -248,5 +248,5 @@ def _looking_at(texts: list[str], task: JobTask) -> JobTask:
 
 
 def _naming(paths: list[str]) -> list[str]:
-    """Return hints that name paths, so that a view also has the private ones."""
+    """Return hints that name paths, so that the add treats them as inputs."""
     return [f"cat {' '.join(map(shlex.quote, paths))}"] if paths else []

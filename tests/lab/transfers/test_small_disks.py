@@ -107,7 +107,8 @@ def test_a_shared_file_that_tasks_read_whole_leaves_once_and_is_stored(count):
 @pytest.mark.ci
 def test_results_that_do_not_fit_are_reported_on_either_side_and_nothing_is_lost():
     first = CALLER._replace(disk_mb=150, has_views=False)
-    with bare_lan(WORKER._replace(disk_mb=220), first=first, rate="") as lan:
+    worker = WORKER._replace(disk_mb=220)
+    with bare_lan(worker, first=first, rate="", programs="any") as lan:
         laptop = lan.first
         folder, files = folder_with(laptop, "abcd", 12 * MB)
         grow = "leoronic_run --no-copy --name {} 'head -c {}MB /dev/zero >>a'"
