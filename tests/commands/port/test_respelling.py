@@ -7,6 +7,7 @@ from commands.port import usage
 from commands.port.respelling import Respeller, Stdout
 from commands.verbs import ALIASES, NAMES
 from node import advice
+from node.version import VERSION
 from tests.support.fakes.offline_comrade import OfflineComrade
 from tests.support.helpers import CHECKOUT
 from tests.support.shells import FakeControl, ask, bash, environment, terminal
@@ -69,7 +70,7 @@ def test_the_other_names_work_in_both_spellings(tmp_path):
     script = "for v in status cancel logs version; do leoronic $v; leoronic_$v; done"
     code, out, _ = ask(control, script)
     control.close()
-    assert code == 0 and out.count(b"leoronic 1.") == 2
+    assert code == 0 and out.decode() == f"leoronic {VERSION}\n" * 2
     verbs = [request.arguments[0] for request in control.requests]
     assert verbs[::2] == verbs[1::2] == [b"jobs", b"del_task", b"get_output"]
 

@@ -110,7 +110,7 @@ def test_a_map_prints_in_the_order_of_its_values(user, tmp_path):
     assert (code, out) == (1, "".join("%d\n" % n for n in range(8)))
     assert "(exit 1)" in err
     assert len(list(tmp_path.glob("*.out"))) == 8
-    lines = b"x y\r\nz;z\n"
+    lines = b"x y\r\nz;z\r\n"
     assert user("leoronic_map --name m echo", stdin=lines)[:2] == (0, "x y\nz;z\n")
     assert user("leoronic_wait m && leoronic_get_queue --csv | grep -c echo")[0] == 0
 

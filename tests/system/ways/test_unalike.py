@@ -305,7 +305,7 @@ def test_a_failure_that_the_system_causes_is_checked_and_costs_only_a_message(cl
     assert (code, out.split()) == (0, [str(n) for n in range(1, 13)]), err
     moved = "succeeded on laptop, so it got no more of the job: too old"
     assert all(message.endswith(moved) for message in messages(err))
-    assert "all is well" in cluster.laptop.ask("doctor")[1].decode()
+    assert cluster.sh("leoronic_map --on old true -- {1..6}")[0] == 0
 
 
 def test_a_failure_of_the_task_itself_is_confirmed_and_reported_once(cluster):
