@@ -44,7 +44,7 @@ def with_secrets(
     words = {os.fsencode(_FUNCTION.sub("", name)): name for name in names}
     found: set[str] = set()
     encoded = (text.encode("utf-8", "replace") for text in texts)
-    for text in chain(encoded, _small_texts(paths)) if words else ():
+    for text in chain(encoded, small_texts(paths)) if words else ():
         for word in [word for word in words if word in text]:
             if re.search(rb"(?<!\w)%s(?!\w)" % re.escape(word), text):
                 found.add(words.pop(word))
@@ -58,7 +58,8 @@ def with_secrets(
     )
 
 
-def _small_texts(paths: Iterable[str]) -> Iterator[bytes]:
+def small_texts(paths: Iterable[str]) -> Iterator[bytes]:
+    """Yield the contents of those of some files that are small texts."""
     for path in paths:
         with suppress(OSError):
             status = os.stat(path)

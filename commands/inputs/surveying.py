@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import re
 import shlex
-from itertools import chain
-from typing import Mapping, Sequence
+from itertools import chain, islice
+from typing import Iterable, Mapping, Sequence
 
 from commands.inputs import slurm_scripts, spelled_servers, unkept_status
 from commands.inputs.directory_listing import with_index
@@ -14,7 +14,7 @@ from commands.inputs.file_plan import FilePlan
 from commands.inputs.input_request import UNLISTED, InputPart, InputRequest
 from commands.inputs.outside_paths import OutsidePaths
 from commands.inputs.outside_versions import note_versions
-from commands.inputs.secret_use import with_secrets
+from commands.inputs.secret_use import small_texts, with_secrets
 from commands.port.remote_work import WorkSite
 from commands.port.wording import quoted
 from commands.software import code_variables
@@ -30,6 +30,8 @@ ROWS_TRIED = 20  # rows searched for servers' addresses; the others are probably
 # A compiler's index has at most this many entries. Listing so few costs less than
 # answering a view's requests for them.
 LEAN_ENTRIES_MAX = 200
+SETTINGS_MAX = 100  # files that are searched for paths
+_SETTINGS = re.compile(r"(?i)(?:\.(?:ya?ml|json|toml|ini|cfg|env|txt)|conf(?:ig)?|rc)$")
 
 
 def survey_of(
@@ -72,6 +74,7 @@ def survey_of(
     if UNLISTED not in given:  # Snakemake's jobs check their own paths.
         outside = plan.outside_paths(code, environ)
         outside.add_repositories(sent.union(f"{path}/" for path in large), environ)
+        outside.add_settings(() if request.can_mount else _settings(tree, parts[0]))
         survey = _with_outside(survey, outside, plan, parts)
         claims = claims._replace(spelled=outside.in_code)
     submitter = survey.submitter._replace(lacks_neighbours=plan.is_lean)
@@ -92,6 +95,12 @@ def survey_of(
         if stores:
             note_versions(site.state, survey.submitter.listed_us, plan.spellings)
     return survey
+
+
+def _settings(tree: Tree, shared: InputPart) -> Iterable[str]:
+    """Return the texts that may hold paths, whose use a copy would not notice."""
+    paths = islice(filter(_SETTINGS.search, shared.paths), SETTINGS_MAX)
+    return map(os.fsdecode, small_texts(map(tree.full, paths)))
 
 
 def _with_secrets(

@@ -90,14 +90,6 @@ class FetchNotes:
         fetched = self._fetched(job).items()
         return [path for path, file in fetched if not self._is_current(job, path, file)]
 
-    def varied(self, job: str) -> list[str]:
-        """Return the files of which a job has fetched any but the present version."""
-        return [
-            path
-            for path, file in self._fetched(job).items()
-            if len(file.versions) > 1 or _status_if_alike(path, file) is None
-        ]
-
     def _is_current(self, job: str, path: str, file: FetchedFile) -> bool:
         status = _status_if_alike(path, file)
         if status is None:

@@ -59,6 +59,8 @@ FILES = {
     "config.py": "from pathlib import Path\n"
     "conf = Path(__file__).resolve().parent.parent / 'conf'\n"
     "print(conf.read_text() if conf.exists() else 'default')\n",
+    "settings.py": "import json, os\n"
+    "print(*map(os.path.exists, json.load(open('settings.json'))))\n",
     "length.py": "import os\nprint(len(os.environ.get('API_TOKEN', '')))\n",
     "mean.R": "cat(mean(nchar(readLines(commandArgs(TRUE)[1]))), '\\n')\n",
     "only_here.sh": '[ "$(cat /sys/class/net/eth0/address)" = "$ADDRESS" ]\n',
@@ -91,6 +93,9 @@ ROWS = {
     "an unsent file": Row("cat $(echo data/rate | rev | rev) {}"),
     "a file above": Row("cat ../conf {} | wc -l", HELPER, True),
     "the folder above a script": Row("python3 config.py {}", HELPER, True),
+    "a path above in its settings": Row(
+        "python3 settings.py {}", HELPER, True, "echo '[\"../conf\"]' >settings.json"
+    ),
     "its path is printed": Row("realpath {}", HELPER, True),
     "its path is in a result": Row("pwd >{}.where", HELPER, True),
     "its path is in a large result": Row(
