@@ -24,7 +24,7 @@ from typing import List, Optional
 
 from tests.support.clusters.nodes import Cluster, Member, await_equal
 from tests.support.faults.crashes import NEVER, ask
-from tests.support.helpers import PATIENCE_S
+from tests.support.helpers import PATIENCE_S, processes_of, until
 
 LOG = os.path.join("queue", "db-wal")
 
@@ -126,6 +126,7 @@ def destroyed_disks(rounds: int, first: int = 81) -> List[int]:
             adder.start()
             assert "joined" in adder.printed()
             task = add_and_kill(adder, n)
+            until("its helpers have ended", lambda: not processes_of(adder.home))
             shutil.rmtree(str(adder.home))
             if not any(knows(node, task) for node in cluster.nodes):
                 lost.append(n)
