@@ -55,8 +55,7 @@ def survey_of(
     if request.no_send:
         survey = _with_secrets(survey, site, request, plan, code, environ)
         return survey._replace(submitter=survey.submitter._replace(serves_views=False))
-    omitted = (omission for part in parts for omission in part.omitted)
-    large = {each.path for each in omitted if each.reason is Reason.LARGE_DIRECTORY}
+    large = _large_folders(parts)
     sent = {path for part in parts for path in part.paths}
     claims = plan.claims(sent, large)
     others = code_variables.other_code(tree, request.commands[0], code, environ)
@@ -95,6 +94,12 @@ def survey_of(
         if stores:
             note_versions(site.state, survey.submitter.listed_us, plan.spellings)
     return survey
+
+
+def _large_folders(parts: Sequence[InputPart]) -> set[str]:
+    """Return the folders that were left out for their size."""
+    omitted = (omission for part in parts for omission in part.omitted)
+    return {each.path for each in omitted if each.reason is Reason.LARGE_DIRECTORY}
 
 
 def _settings(tree: Tree, shared: InputPart) -> Iterable[str]:
