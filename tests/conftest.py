@@ -21,7 +21,9 @@ pytest_plugins = (
 )
 
 # What tests/run tells the tests; everything else is the user's own.
-TOLD = "PYTHON SIM_SEEDS SIM_FIRST SEED LAB_ROUNDS FUZZ_INPUTS".split()
+TOLD = (
+    "PYTHON SIM_SEEDS SIM_FIRST SEED LAB_ROUNDS FUZZ_INPUTS DIFFERENTIAL_SEEDS".split()
+)
 
 
 def clear():
