@@ -55,7 +55,7 @@ from cluster.scheduling.unrunnable import UnrunnableTasks
 from cluster.working.releasing import Releases
 from cluster.working.worker import Identity
 from records.digests import is_in_place
-from records.keys import NUMBER_MAX, run_order
+from records.keys import LASTING, NUMBER_MAX, run_order
 from records.needs import File
 from records.noted_disks import Disks
 from records.record import FINAL, SMALL_BYTES, UNFINISHED, NewTask, Phase, Record, State
@@ -719,6 +719,9 @@ class Core(Node):
 
     def way_to(self, node_id: str) -> str | None:
         """Return the link towards a node id or writer; '' for this node, or None."""
+        if node_id.startswith(LASTING):
+            worker = self.scheduler.by_lasting_id.get(node_id[len(LASTING) :])
+            node_id = worker.node_id if worker else node_id
         node_id = self.members.present.get(node_id, node_id)
         if node_id in ("", self.me.node_id):
             return ""

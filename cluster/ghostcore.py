@@ -33,6 +33,7 @@ from cluster.replication.membership import HEARTBEAT_S
 from cluster.working.worker import Identity
 from conditions import Condition
 from records.ended import CauseKind, was_returned
+from records.keys import LASTING
 from records.noted_disks import Disks
 from records.record import SMALL_BYTES, UNFINISHED, Phase, Record, Run, State
 
@@ -246,7 +247,7 @@ class GhostCore(Node):
 
     def way_to(self, node_id: str) -> str | None:
         """Return the link towards a node; '' for this node, or None."""
-        if node_id == self.me.node_id:
+        if node_id in (self.me.node_id, LASTING + self.me.lasting_id):
             return ""
         return self.peer if self.clairvoyant else None
 

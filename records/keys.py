@@ -26,6 +26,8 @@ KEY = re.compile(f"{_N}-{WRITER}")
 RUN_KEY = re.compile(rf"{_N}\.{_N}\.{WRITER}\.{_N}")
 NAME = re.compile("[A-Za-z0-9._][A-Za-z0-9._-]{0,63}")
 LABEL = re.compile(f"{NAME.pattern}/{KEY.pattern}")
+# With a lasting id after it, this addresses whichever process of that node is present.
+LASTING = "lasting "
 
 
 def split_key(key: str) -> tuple[int, str]:

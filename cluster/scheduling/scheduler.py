@@ -98,7 +98,7 @@ class Scheduler(Backlog):
         self.last_temporary: Worker | None = None
         # By digest: where copies are under way, which a busy node reports late.
         self.ordered: Mapping[str, Iterable[str]] = {}
-        self._by_lasting_id: dict[str, Worker] = {}
+        self.by_lasting_id: dict[str, Worker] = {}
         self._grants = 0  # counts run keys (D8)
 
     # --- following the queue and the nodes --------------------------------------------
@@ -200,7 +200,7 @@ class Scheduler(Backlog):
                 machine += (facts["site"],)
             worker.machine = machines.setdefault(machine, [])
             worker.machine.append(worker)
-        self._by_lasting_id = {w.lasting_id: w for w in self.workers.values()}
+        self.by_lasting_id = {w.lasting_id: w for w in self.workers.values()}
         self.traces.hear([facts for facts, _ in present.values()])
         self.speeds.know({w.name: w.processor for w in self.workers.values()})
         self.end_times.on_workers()
@@ -215,7 +215,7 @@ class Scheduler(Backlog):
     def caller_of(self, record: Record) -> Worker | None:
         """Return a task's submitter, if it is connected."""
         submitter = record.needs.submitter
-        return None if submitter is None else self._by_lasting_id.get(submitter.node)
+        return None if submitter is None else self.by_lasting_id.get(submitter.node)
 
     def trace_of(self, record: Record) -> Content | None:
         """Return the trace of a task's job, if a connected node has it."""

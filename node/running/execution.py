@@ -99,6 +99,11 @@ class Execution:
         return (self._ended_at or self.paused_at or clock()) - self._started_at
 
     @property
+    def has_connected(self) -> bool:
+        """Whether it has used a server. In a batch, that is about the latest task."""
+        return len(self.quick_ends) in self.connected
+
+    @property
     def was_interrupted(self) -> bool:
         """Whether any of its processes had to be told to end."""
         return bool(self._terminated)

@@ -88,6 +88,12 @@ class LackRecorder(Protocol):
     def note(self, what: str, kind: Lack) -> None:
         """Record the first lack of a run. An empty `what` is ignored."""
 
+    def must_wait(self) -> bool:
+        """Return whether the run is to wait for an absent caller, and not be void.
+
+        That is so if it has used a server, and so could not be repeated.
+        """
+
 
 class PreparedRun(NamedTuple):
     """Where and how a task's bash starts."""

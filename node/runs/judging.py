@@ -116,7 +116,7 @@ class Judge:
         if execution.peak_bytes:  # Otherwise it killed the parent that measures it.
             cpu_s = round(execution.cpu_s, 3)
             ended = ended._replace(cpu=cpu_s, peak=execution.peak_bytes)
-        if len(execution.quick_ends) in execution.connected:
+        if execution.has_connected:
             ended = ended._replace(connected=True)
         if execution.mount_error:
             watch.note(f"{UNMOUNTED}: {execution.mount_error}", Lack.MOUNT)

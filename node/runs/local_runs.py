@@ -27,7 +27,10 @@ VOID_GRACE_S = 0.2  # for a trap to clean up
 class LackWatch:
     """A LackRecorder that calls `on_lack` at the first lack."""
 
-    def __init__(self, on_lack: Callable[[], None]) -> None:
+    def __init__(
+        self, on_lack: Callable[[], None], must_wait: Callable[[], bool] = bool
+    ) -> None:
+        self.must_wait = must_wait
         self.void: Void | None = None
         self.parent_pid: int | None = None
         self._on_lack = on_lack
@@ -73,7 +76,7 @@ class RunBatch:
     def __init__(self, of: LocalRange, workspaces: Workspaces, loop: Loop) -> None:
         self.range = of
         self.changed = Event(loop.timers)  # it has printed, or is gone, or was closed
-        self.watch = LackWatch(self._on_lack)
+        self.watch = LackWatch(self._on_lack, self._must_wait)
         self.way = workspaces.open(
             [GrantedRun(r.key, r.record) for r in of.waiting], self.watch
         )
@@ -88,7 +91,11 @@ class RunBatch:
     @property
     def may_have_effects(self) -> bool:
         """Whether the user could tell that it has run, if it were repeated."""
-        return self.shares_mounts or self.run.capture.out.size > 0
+        return self.shares_mounts or self.run.capture.out.size > 0 or self._must_wait()
+
+    def _must_wait(self) -> bool:
+        is_wanted = self.watch.void is None and self.run.stop is None
+        return is_wanted and self.execution is not None and self.execution.has_connected
 
     @property
     def age_s(self) -> float:

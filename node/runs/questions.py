@@ -9,9 +9,10 @@ A connection is judged by who would take it:
     only another program of this one     -                         is refused
     another machine                      proceeds, and is noted    the same
 
-A run whose connection has been noted is not repeated (verdicts.py). A task that has
-asked for this machine or its programs uses its servers, as if it were at home. A view
-hides the socket files of its directory, even at home, so those need a direct run.
+A run whose connection has been noted is not repeated (verdicts.py), so it waits if its
+caller does not answer. A task that has asked for this machine or its programs uses its
+servers, as if it were at home. A view hides the socket files of its directory, even at
+home, so those need a direct run.
 
 A task locks its own copy of a file. So it is void if the original is locked for
 writing. A caller that does not answer is taken to be switched off, and to hold no lock.
@@ -40,6 +41,7 @@ from records.record import Record
 from records.ways import Way, asks_for_nodes_programs
 
 PROCEED = 0
+RETRY_S = 1.0  # between two requests to a caller that does not answer
 FOR_A_PORT = ". To use other machines, write your machine's address"
 
 
@@ -144,7 +146,13 @@ class Questions:
             if server.is_taken:
                 question.on_connected()
             return PROCEED
-        head, _ = await self._job.ask({"ask": "server", **server.request})
+        request = {"ask": "server", **server.request}
+        head, _ = await self._job.ask(request)
+        while "is_there" not in head and self._recorder.must_wait():
+            if self._recorder.parent_pid is None:  # Its processes are gone.
+                return server.refusal
+            await self._loop.sleep(RETRY_S)
+            head, _ = await self._job.ask(request)
         if "is_there" not in head:
             silence = f"{self._record.adder} does not answer"
             self._recorder.note(f"it uses {server.shown}, and {silence}", Lack.CALLER)

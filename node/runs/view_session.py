@@ -80,6 +80,7 @@ class ViewSession:
         self._counted_s = 0.0  # the `waited` of the server's latest answer
         self._fetched_s = 0.0  # the total length of the waits that are over
         self._awaits_packs = False
+        self._is_stranded = False  # Such a wait counts towards its timeout.
         self._waits_since: float | None = None
 
     # --- before the runs --------------------------------------------------------------
@@ -188,10 +189,16 @@ class ViewSession:
         sent_begin = self.sent_begin
         return sent_begin is not None and view_key == sent_begin.request["job"]
 
+    def on_stranded(self) -> None:
+        """Learn that it has to wait for a caller that does not answer."""
+        self.job.is_outdated = self._is_stranded = True
+        self.on_waiting(True)
+
     def on_waiting(self, is_waiting: bool) -> None:
         """Learn whether its job is waiting for the caller's files now."""
         self._fetched_s = self.fetching_s()
-        is_waiting = is_waiting or self._awaits_packs
+        self._is_stranded &= is_waiting
+        is_waiting = (is_waiting and not self._is_stranded) or self._awaits_packs
         self._waits_since = time.monotonic() if is_waiting else None
 
     def fetching_s(self) -> float:

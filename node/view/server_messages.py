@@ -218,12 +218,17 @@ class WaitingAnnouncement(TypedDict):
 
 @final
 class DenialAnnouncement(TypedDict):
-    """Reports that a process has used a path that the server could not give it."""
+    """Reports that a process has used a path that the server could not give it.
+
+    The node sends a CallerAnswer whose "waits" says if the server is to keep trying.
+    """
 
     denied: str  # the reason; see entries.py
     path: str
     job: str
-    pids: Sequence[int]  # the ancestors of that process, and their sessions
+    # The ancestors of that process, and their sessions; None if it is the node itself.
+    pids: Sequence[int] | None
+    number: int
 
 
 # --- requests to the caller, which the node passes on ---------------------------------
@@ -242,7 +247,7 @@ class CallerAnswer(TypedDict):
     """Holds the fields that the node adds to the caller's answer when passing it on."""
 
     do: Literal["answer"]  # novm
-    id: int  # CallerRequest.number
+    id: int  # the `number` of a CallerRequest or a DenialAnnouncement
 
 
 NodeRequest = Union[BeginRequest, LendRequest, EndRequest, TraceRequest]

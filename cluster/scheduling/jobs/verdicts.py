@@ -15,7 +15,8 @@ back, and runs again in a way that cannot fail for the same reason:
     what no view can do   the same; after a view at home, the job runs directly
 
 A void run fails instead if repeating it could do something twice: it was direct, it has
-made a connection, or its task has --retries 0.
+made a connection, or its task has --retries 0. So a run that has made a connection is
+not void for lack of its caller, but waits (node/view/worker/view_keeper.py).
 
 A failure on another machine is *suspect*. It does not count until the caller's machine
 has *checked* it by running the task, or the leader has *upheld* it; see findings.py.

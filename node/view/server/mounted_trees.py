@@ -5,7 +5,8 @@ answered as soon as its process is being killed. Other signals are ignored, sinc
 local disk never fails a stat with EINTR.
 
 When a mirror is denied something, the node hears of it first. The error reaches the
-task only after a delay, by which time it has been stopped.
+task only after a delay, by which time it has been stopped. If the node lets it wait for
+the caller instead, its request is tried again after each such delay.
 
 A program would fault thousands of times on the pages of its pack. So while a server is
 new, it hears of each `open`, and hands the kernel a file's pages at the first. That is
@@ -19,6 +20,8 @@ import errno
 import os
 import signal
 from contextlib import suppress
+from functools import partial
+from math import inf
 from time import monotonic
 from typing import Callable, Collection, Iterable
 
@@ -49,6 +52,9 @@ ERROR_DELAY_S = 1.0
 NAMES_MAX = 128  # in one answer; a page holds no more
 OPENS_MAX = 1500  # that are heard of; each costs two requests
 OPTIONS = "fd=%d,rootmode=40000,user_id=%d,group_id=%d,default_permissions"
+
+# Is told whether a denied request waits, and whether the node itself has made it.
+OnVerdict = Callable[[bool, bool], None]
 
 
 class ShownTree(NamedTuple):
@@ -97,14 +103,14 @@ class InodeNumbers:
 class MountedTrees:
     """One FUSE file system, which shows several mirrors to the kernel.
 
-    `on_denied` gets a mirror, the denial and the thread's id.
+    `on_denied` gets a mirror, the denial, the thread's id, and what to call later.
     """
 
     def __init__(
         self,
         point: str,
         ahead_bytes: int,
-        on_denied: Callable[[Mirror, Denied, int], bool],
+        on_denied: Callable[[Mirror, Denied, int, OnVerdict], bool],
     ) -> None:
         self._point = point
         self._on_denied = on_denied
@@ -116,7 +122,8 @@ class MountedTrees:
         self._count = fuse.ROOT_NODE
         self._inode_numbers: dict[Mirror, InodeNumbers] = {}
         self._waiting: dict[int, KernelRequest] = {}  # by its number
-        self._failing: dict[int, float] = {}  # those that get an error, and when
+        # The denied ones: when each is due, and whether it is then tried again.
+        self._denied: dict[int, tuple[float, bool]] = {}
         self._interrupted: set[int] = set()
         self._waited_s = self._waits_since = 0.0
         self._opens_left = OPENS_MAX
@@ -171,7 +178,7 @@ class MountedTrees:
     @property
     def needs_looks(self) -> bool:
         """Whether `look` has to be called soon."""
-        return bool(self._interrupted or self._failing)
+        return bool(self._interrupted or self._denied)
 
     @property
     def waited_s(self) -> float:
@@ -203,18 +210,27 @@ class MountedTrees:
     def retry(self) -> None:
         """Try the waiting requests again, after an answer from the caller."""
         for request in list(self._waiting.values()):
-            if request.unique not in self._failing:
+            if request.unique not in self._denied:
                 self._attempt(request)
 
     def look(self) -> None:
-        """Answer the requests of dying processes, and those whose error is due."""
+        """Answer the requests of dying processes, and the denied ones that are due."""
         self._interrupted.intersection_update(self._waiting)
         for unique in self._interrupted:
             if _is_being_killed(self._waiting[unique].thread):
                 self._reply(unique, errno.EINTR)
-        for unique, due in list(self._failing.items()):
-            if monotonic() >= due:
+        now = monotonic()
+        for unique in [each for each, (due, _) in self._denied.items() if due <= now]:
+            _, waits = self._denied.pop(unique)
+            if waits and not _is_being_killed(self._waiting[unique].thread):
+                self._attempt(self._waiting[unique])
+            else:
                 self._reply(unique, errno.EIO)
+
+    def _on_verdict(self, unique: int, waits: bool, is_node: bool) -> None:
+        if unique in self._denied:
+            delay_s = 0.0 if is_node and not waits else ERROR_DELAY_S
+            self._denied[unique] = monotonic() + delay_s, waits
 
     def _attempt(self, request: KernelRequest) -> None:
         try:
@@ -223,10 +239,11 @@ class MountedTrees:
             pass
         except Denied as denial:
             mirror = self._inodes[request.node].tree.mirror
+            on_verdict = partial(self._on_verdict, request.unique)
             if denial.why == FORBIDDEN:
                 self._reply(request.unique, errno.EACCES)
-            elif self._on_denied(mirror, denial, request.thread):
-                self._failing[request.unique] = monotonic() + ERROR_DELAY_S
+            elif self._on_denied(mirror, denial, request.thread, on_verdict):
+                self._denied[request.unique] = inf, False
             elif denial.why == CHANGED and request.opcode == Opcode.LOOKUP:
                 self._reply(request.unique, errno.ENOENT)
             else:
@@ -236,7 +253,7 @@ class MountedTrees:
         self._waited_s = self.waited_s
         self._waits_since = monotonic()
         del self._waiting[unique]
-        self._failing.pop(unique, None)
+        self._denied.pop(unique, None)
         with suppress(FileNotFoundError):  # The kernel has given it up.
             os.writev(self.fd, fuse.reply(unique, result))
 

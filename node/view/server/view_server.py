@@ -31,13 +31,13 @@ from node.view import abilities, entries, places
 from node.view.caller import privileged
 from node.view.chunk_cache import ChunkCache
 from node.view.directory_index import DirectoryIndex, Scope, read_index
-from node.view.entries import CHANGED, CHUNK_BYTES, Denied
+from node.view.entries import AWAY, CHANGED, CHUNK_BYTES, Denied
 from node.view.packs.footprint import PAGE_BYTES, WINDOW_PAGES, Footprint
 from node.view.packs.pack_file import PackedPages
 from node.view.server.mirror import Mirror
 from node.view.server.mirror_requests import MirrorSource, OnAnswer
 from node.view.server.mount_plan import MountPlan, MountPlanner, NodeFolders
-from node.view.server.mounted_trees import MountedTrees, ShownTree
+from node.view.server.mounted_trees import MountedTrees, OnVerdict, ShownTree
 from node.view.server.open_files import OpenFiles
 from node.view.server.tracing import Coverage, TraceGaps, Tracing
 from node.view.trace_file import TraceFile
@@ -303,24 +303,30 @@ class ViewServer:
         self._requests[number] = on_answer
         self._send({"request": request, "number": number, "job": job})
 
-    def _on_denied(self, mirror: Mirror, denial: Denied, thread: int) -> bool:
-        """Report a denial unless the node itself asked; return True if reported."""
-        if os.path.exists(f"/proc/{os.getppid()}/task/{thread}"):
+    def _on_denied(
+        self, mirror: Mirror, denial: Denied, thread: int, then: OnVerdict
+    ) -> bool:
+        """Report a denial to the node, and return whether it has anything to decide."""
+        is_node = os.path.exists(f"/proc/{os.getppid()}/task/{thread}")
+        key = next((k for k, job in self._jobs.items() if mirror in job.trees), None)
+        if key is None or (is_node and denial.why != AWAY):
             return False
         self._denials.write(b".")
-        for key, job in self._jobs.items():
-            if mirror in job.trees:
-                job.is_stale |= denial.why == CHANGED
-                if denial.why == CHANGED and not job.index.scope.is_data(denial.path):
-                    job.outdated.add(mirror)
-                self._send(
-                    {
-                        "denied": denial.why,
-                        "path": denial.path,
-                        "job": key,
-                        "pids": _ancestry(thread),
-                    }
-                )
+        job = self._jobs[key]
+        job.is_stale |= denial.why == CHANGED
+        if denial.why == CHANGED and not job.index.scope.is_data(denial.path):
+            job.outdated.add(mirror)
+        number = next(self._numbers)
+        self._requests[number] = lambda head, _: then(bool(head["waits"]), is_node)
+        self._send(
+            {
+                "denied": denial.why,
+                "path": denial.path,
+                "job": key,
+                "pids": None if is_node else _ancestry(thread),
+                "number": number,
+            }
+        )
         return True
 
     # --- jobs -------------------------------------------------------------------------

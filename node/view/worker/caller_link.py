@@ -19,6 +19,7 @@ from node.view.entries import AWAY
 from node.view.view_frames import Head, split_message, take_messages
 from records.checks import sequence, string
 from records.compat import NamedTuple
+from records.keys import LASTING
 from records.needs import File
 from records.noted_disks import Disks
 
@@ -42,7 +43,8 @@ class JobClaim(NamedTuple):
 class CallerLink:
     """Sends one job's requests to its caller.
 
-    `at_home` answers them if this node is the caller.
+    `at_home` answers them if this node is the caller. Once one has failed, they go to
+    the caller's `lasting_id`, since a ghost comes back with another id.
     """
 
     def __init__(
@@ -50,9 +52,12 @@ class CallerLink:
         loop: Loop,
         streams: Streams,
         claim: JobClaim,
+        lasting_id: str,
         at_home: Callable[[bytes], Awaitable[bytes]] | None,
     ) -> None:
         self.node = ""  # the caller's id, as the latest grant has it
+        self._lasting_id = lasting_id
+        self._has_failed = False
         self._loop = loop
         self._streams = streams
         self._at_home = at_home
@@ -104,9 +109,14 @@ class CallerLink:
         if self._at_home is not None:
             return split_message(await self._at_home(data))
         wait_s = STORING_S if request["ask"] == "take" else SILENCE_S
-        with closing(self._streams.open(self.node, Service.VIEW, wait_s)) as stream:
+        node = LASTING + self._lasting_id if self._has_failed else self.node
+        with closing(self._streams.open(node, Service.VIEW, wait_s)) as stream:
             stream.end(data)
-            return split_message(await stream.read_all())
+            try:
+                return split_message(await stream.read_all())
+            except OSError:
+                self._has_failed = True
+                raise
 
     async def _follow(
         self, request: Head, head: Head, body: bytes

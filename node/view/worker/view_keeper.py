@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Callable
+from typing import TYPE_CHECKING, Callable, Sequence
 
 from node.contents.manifest import Entry
 from node.futures import NEVER, LoopFuture, spawn
@@ -19,7 +19,7 @@ from node.view import abilities
 from node.view.caller.file_service import HOME, FileService
 from node.view.chunk_cache import ChunkCache, inflate
 from node.view.directory_index import DirectoryIndex, ParentTask, read_index
-from node.view.entries import CHUNK_BYTES
+from node.view.entries import AWAY, CHUNK_BYTES
 from node.view.packs.usages import Usage, usage_of
 from node.view.worker.caller_link import NO_ANSWER, CallerLink, JobClaim
 from node.view.worker.known_jobs import KnownJob
@@ -77,6 +77,9 @@ class BatchInView(Protocol):
 
     def on_denied(self, why: str, path: str) -> None:
         """Learn that the caller has not supplied a path."""
+
+    def on_stranded(self) -> None:
+        """Learn that it has to wait for a caller that does not answer."""
 
     def on_waiting(self, is_waiting: bool) -> None:
         """Learn whether its job is waiting for the caller's files now."""
@@ -183,7 +186,29 @@ class CallersView:
         else:
             self._denials += 1
             self._leave_spare()
-            self._on_denied(event)
+            waits = event["denied"] == AWAY and self._lets_wait(event)
+            if not waits and event["pids"] is not None:
+                self._on_denied(event)
+            self.process.send_answer(event["number"], {"waits": waits}, b"")
+
+    def _lets_wait(self, denial: DenialAnnouncement) -> bool:
+        """Return whether a request is to wait for the caller, for a run that must.
+
+        Inside the kernel, its job's other runs would queue up behind that request, so
+        they are repeated with mirrors of their own.
+        """
+        runs = [run for run in self.runs if run.belongs_to(denial["job"])]
+        # The node itself reads for a run that has no parent any more.
+        pids: Sequence[int | None] = denial["pids"] or (None,)
+        affected = [run for run in runs if run.recorder.parent_pid in pids] or runs
+        if not any(run.recorder.must_wait() for run in affected):
+            return False
+        for run in runs:
+            if run.recorder.must_wait():
+                run.on_stranded()
+            else:
+                run.recorder.note(f"it may have lacked {denial['path']}", Lack.SERVER)
+        return True
 
     def _on_denied(self, denial: DenialAnnouncement) -> None:
         """Tell the run whose process was denied a path.
@@ -192,7 +217,8 @@ class CallersView:
         """
         runs = [run for run in self.runs if run.belongs_to(denial["job"])]
         path = denial["path"]
-        affected = [run for run in runs if run.recorder.parent_pid in denial["pids"]]
+        pids = denial["pids"] or ()
+        affected = [run for run in runs if run.recorder.parent_pid in pids]
         for run in affected:
             run.on_denied(denial["denied"], path)
         if not affected:
@@ -305,7 +331,9 @@ class ViewKeeper:
         def link_to(lasting_id: str, claim: JobClaim) -> CallerLink:
             is_home = lasting_id == self._parts.lasting_id
             at_home = partial(self.service.answer, node=HOME) if is_home else None
-            return CallerLink(self._loop, self._parts.streams, claim, at_home)
+            return CallerLink(
+                self._loop, self._parts.streams, claim, lasting_id, at_home
+            )
 
         submitter = record.needs.submitter
         outer = index.outer

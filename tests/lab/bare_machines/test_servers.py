@@ -72,3 +72,18 @@ def test_among_short_tasks_only_the_one_that_has_connected_is_marked(lan):
     code, _, err = lan.first.sh(script, cwd=lan.first.user_home / "work")
     marked = [each for each in err.splitlines() if b"it had connected" in each]
     assert code == 1 and marked and all(b"exit 3" in each for each in marked), err
+
+
+def test_a_run_that_has_connected_waits_to_hear_of_its_callers_servers(lan):
+    (worker,) = lan.workers
+    gate = "touch /dev/shm/sent; until sleep 0.05; [ -e /dev/shm/go ]; do :; done"
+    local = ": </dev/tcp/127.0.0.1/$((8000 + 123)) || echo refused"
+    line = f"echo >/dev/udp/{lan.first.address}/9; {gate}; {local}"
+    task = lan.first.sh(f"leoronic_add '{line}'", cwd=lan.first.user_home / "work")[1]
+    worker.sh("until [ -e /dev/shm/sent ]; do sleep 0.05; done; sleep 1")
+    lan.first.stop()
+    worker.sh("touch /dev/shm/go; sleep 3")
+    assert worker.state(task.decode().strip()) == "running"
+    lan.first.start()
+    assert lan.first.wait(task.decode().strip()) == 0
+    assert lan.first.output(task.decode().strip()) == b"refused\n"

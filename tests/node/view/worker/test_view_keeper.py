@@ -28,6 +28,12 @@ class RecordingServer:
     def send(self, head):
         self.heard.append("{do} {job}".format(**head))
 
+    def send_answer(self, number, answer, body):
+        self.waits = answer["waits"]
+
+    def deny(self, why, pids):
+        self.say({"denied": why, "path": "/x", "job": "a", "pids": pids, "number": 0})
+
 
 @pytest.fixture
 def view():
@@ -58,15 +64,15 @@ def test_the_begin_of_a_run_that_never_started_is_not_reused(view):
 def test_no_begin_is_reused_after_a_denial(view):
     running = begin(view, "a")
     end(view, begin(view, "a"))
-    view.process.say({"denied": "changed", "path": "/x", "job": "a", "pids": []})
+    view.process.deny("changed", [])
     end(view, running)
     begin(view, "a")
     assert view.process.heard[2:] == ["leave a", "leave a", "begin a"]
 
 
 class Batch:
-    def __init__(self, view, parent_pid=None):
-        self.recorder = LackWatch(bool)
+    def __init__(self, view, parent_pid=None, has_connected=False):
+        self.recorder = LackWatch(bool, lambda: has_connected)
         if parent_pid:
             self.recorder.parent_pid = parent_pid
         view.runs[self] = "job"
@@ -77,10 +83,13 @@ class Batch:
     def on_denied(self, why, path):
         self.recorder.note(path, Lack.VERSION)
 
+    def on_stranded(self):
+        pass
+
 
 def lacks_after_a_denial(view, pids):
     runs = Batch(view, 70), Batch(view, 80), Batch(view)  # The last has not begun.
-    view.process.say({"denied": "changed", "path": "/x", "job": "a", "pids": pids})
+    view.process.deny("changed", pids)
     return [run.recorder.void and run.recorder.void.kind for run in runs]
 
 
@@ -91,3 +100,22 @@ def test_a_denial_concerns_only_the_run_that_asked(view):
 
 def test_no_run_fails_for_the_denial_of_an_unknown_process(view):
     assert lacks_after_a_denial(view, []) == [Lack.SERVER] * 3
+
+
+@pytest.mark.parametrize(
+    "why, pids, lacks, waits",
+    [
+        ("away", [70], [None, Lack.SERVER], True),
+        ("away", [], [None, Lack.SERVER], True),
+        ("away", None, [None, Lack.SERVER], True),
+        ("away", [80], [None, Lack.VERSION], False),
+        ("changed", [70], [Lack.VERSION, None], False),
+    ],
+)
+def test_only_a_run_that_has_connected_waits_and_only_for_its_caller(
+    view, why, pids, lacks, waits
+):
+    runs = Batch(view, 70, has_connected=True), Batch(view, 80)
+    view.process.deny(why, pids)
+    assert [run.recorder.void and run.recorder.void.kind for run in runs] == lacks
+    assert view.process.waits == waits
