@@ -9,18 +9,12 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
-from typing import Sequence
 
 from node.contents.disk_presence import DiskAway
 from node.errors import FileChanged, words
 from node.futures import spawn
-from node.running.interfaces import (
-    CollectedRun,
-    FinishedRun,
-    LackRecorder,
-    PreparedRun,
-    RunWay,
-)
+from node.running.interfaces import LackRecorder, RunWay
+from node.runs.given_input import GivenInput
 from node.runs.lacks import void_by_touch
 from node.workspace.run_files import RunFiles
 from records.ended import INPUT_CHANGED, Lack, Void
@@ -28,7 +22,7 @@ from records.needs import File
 from records.record import Record
 
 
-class PipedInput:
+class PipedInput(GivenInput):
     """A run's way, with a piece as its standard input."""
 
     def __init__(
@@ -39,19 +33,17 @@ class PipedInput:
         piece: File,
         recorder: LackRecorder,
     ) -> None:
-        self._way = way
+        super().__init__(way)
         self._files = files
         self._recorder = recorder
         self._record = record
         self._piece = piece
         self._reader: int | None = None  # of the pipe, until the run is over
 
-    async def prepare(self) -> PreparedRun:
-        """Prepare the way, and begin to fill the pipe."""
-        task = await self._way.prepare()
+    def _open(self) -> int:
         self._reader, writer = os.pipe()
         spawn(self._feed(writer))
-        return task._replace(stdin=self._reader)
+        return self._reader
 
     async def _feed(self, writer: int) -> None:
         try:
@@ -84,24 +76,6 @@ class PipedInput:
         if isinstance(error, BlockingIOError):
             return void_by_touch(name, self._record)
         return Void(Lack.VERSION, f"its piece of {name} is unreadable: {words(error)}")
-
-    def fetching_s(self) -> float:
-        """Return how long the way has waited for the caller's files."""
-        return self._way.fetching_s()
-
-    def drain(self) -> None:
-        """Have the way report what the run has lacked."""
-        self._way.drain()
-
-    async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
-        """End the copying, and have the way keep the results."""
-        self._close()
-        return await self._way.collect(runs)
-
-    def discard(self) -> None:
-        """End the copying, and have the way remove what it has placed."""
-        self._close()
-        self._way.discard()
 
     def _close(self) -> None:
         if self._reader is not None:

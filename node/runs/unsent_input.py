@@ -9,17 +9,11 @@ from __future__ import annotations
 import fcntl
 import os
 import select
-from typing import Sequence
 
 from node.loop import Loop
-from node.running.interfaces import (
-    CollectedRun,
-    FinishedRun,
-    LackRecorder,
-    PreparedRun,
-    RunWay,
-)
+from node.running.interfaces import LackRecorder, RunWay
 from node.running.output_capture import F_SETPIPE_SZ
+from node.runs.given_input import GivenInput
 from records.ended import Lack
 
 WAS_READ = (
@@ -28,41 +22,28 @@ WAS_READ = (
 )
 
 
-class UnsentInput:
+class UnsentInput(GivenInput):
     """A run's way, with a standard input that fails the task if it is read."""
 
     def __init__(self, way: RunWay, loop: Loop, recorder: LackRecorder) -> None:
-        self._way = way
+        super().__init__(way)
         self._loop = loop
         self._recorder = recorder
         self._pipe: tuple[int, int] | None = None
-        self.fetching_s = way.fetching_s
 
-    async def prepare(self) -> PreparedRun:
-        """Prepare the way, and fill the pipe."""
-        task = await self._way.prepare()
+    def _open(self) -> int:
         reader, writer = self._pipe = os.pipe()
         fcntl.fcntl(writer, F_SETPIPE_SZ, 1)  # The kernel rounds that up to one buffer.
         os.write(writer, b"\0")
         self._loop.watch(writer, self.drain, self.drain)
-        return task._replace(stdin=reader)
+        return reader
 
     def drain(self) -> None:
         """Report what the run has lacked."""
-        self._way.drain()
+        super().drain()
         if self._pipe is not None and _has_room(self._pipe[1]):
             self._loop.unwatch(self._pipe[1])
             self._recorder.note(WAS_READ, Lack.INPUT)
-
-    async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
-        """Close the pipe, and have the way keep the results."""
-        self._close()
-        return await self._way.collect(runs)
-
-    def discard(self) -> None:
-        """Close the pipe, and have the way remove what it has placed."""
-        self._close()
-        self._way.discard()
 
     def _close(self) -> None:
         for fd in self._pipe or ():
