@@ -61,6 +61,7 @@ class NodeFiles:
         self.runs = RunFiles(loop, config.directory, notes, contents, self._open_way)
         self.runs.workspaces = config.workspaces
         self.runs.site = offer["site"]
+        self.runs.node = offer["lasting_id"]
         self._deliveries: ResultDeliveries | None = None
         streams.handlers[Service.DELIVER] = self._on_deliver
         self._offer = offer

@@ -204,12 +204,9 @@ class OutsidePaths:
             self._add_absolute(path, self._home)
 
     def add_settings(self, texts: Iterable[str]) -> None:
-        """Take in texts from which a program may read paths."""
-        for text in texts:
-            for path in filter(self._exists_above, _UP.findall(_COMMENT.sub("", text))):
-                self._add_above(path, is_certain=False)
-            if self._tree.top + "/" in text:
-                self._add_above(self._tree.top, is_certain=False)
+        """Take in texts from which a program may read the directory's real path."""
+        if any(self._tree.top + "/" in text for text in texts):
+            self._add_above(self._tree.top, is_certain=False)
 
     def add_repositories(
         self, sent: Collection[str], environ: Mapping[str, str]

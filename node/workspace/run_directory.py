@@ -19,20 +19,36 @@ from node.workspace.earlier_results import ReceivedResults
 from node.workspace.layout import NO_MANIFEST, Layout
 from node.workspace.result_capture import ResultCapture
 from node.workspace.reusable_workspaces import ReusableWorkspace, ReusableWorkspaces
+from node.workspace.run_files import RunFiles
 from node.workspace.snapshot import named_layers
+from node.workspace.surroundings import Surroundings
 from node.workspace.workspace import WorkspaceDirectory
 from records.digests import is_in_place
 from records.ended import INPUT_CHANGED, OUT_OF_ROOM, RESULT_CHANGED, Lack, Void
-from records.needs import Workspace
+from records.needs import Needs, Workspace
 from records.record import Record
 from records.submitter import NEARBY_NAME
-from records.ways import Way, needs_callers_programs
+from records.ways import Way, asks_for_nodes_programs, needs_callers_programs
 
 T = TypeVar("T")
 
 # What a pool's task is sent and then removes; see python/leoronic/messages.py.
 POOL_PROGRAM, POOL_COPIES = ".leoronic-pool", ".leoronic-outside"
 VIEWS_INNER = "/upper"  # The folder above it also has what the overlays need.
+ROOT = "/root"  # Within a workspace's folder, this stands for the caller's /.
+
+
+def _stands_in(needs: Needs, files: RunFiles) -> bool:
+    """Return whether a copy takes the place of a directory that this node can see.
+
+    Whoever asks for another machine's programs also gets its paths.
+    """
+    submitter = needs.submitter
+    if submitter is None or submitter.is_pool or submitter.is_nested:
+        return False
+    if submitter.node == files.node:
+        return not asks_for_nodes_programs(needs, submitter)
+    return submitter.site == files.site and needs_callers_programs(needs, submitter)
 
 
 def started_in(directory: str, record: Record, contents: ContentStore) -> PreparedRun:
@@ -61,17 +77,18 @@ class RunDirectory:
         self.has_interims = False  # see node/runs/interim.py
         submitter = run.record.needs.submitter
         self._monitors_itself = submitter is not None and submitter.is_pool
+        self._stands_in = way is Way.PLAIN and _stands_in(run.record.needs, self.files)
         self._name = run_name(run.key)
         self._way = way
         self._kind = self._inner = ""  # Only runs of one kind share a workspace.
         if way is not Way.PLAIN:
             self._kind = way.value
             self._inner = VIEWS_INNER
-        elif self._monitors_itself:
-            # With private folders above it, its path monitor knows what ".." means,
-            # and a write there harms none of the node's files.
+        elif self._monitors_itself or self._stands_in:
+            # With private folders above it, a use of ".." can be noticed, and a write
+            # there harms none of the node's files.
             path = os.path.normpath("/" + as_task_sees(run.record.home.directory))
-            self._kind = self._inner = f"/root/{path.strip('/')}".rstrip("/")
+            self._kind = self._inner = f"{ROOT}/{path.strip('/')}".rstrip("/")
         self._is_taken = self._is_discarded = self._is_confined = False
         self._may_be_reused = False
         self._nearby = ""  # the digest of `Needs.nearby`, once it has been fetched
@@ -221,6 +238,11 @@ class RunDirectory:
         self.notes[:0] = layout.notes
         self._is_confined = layout.is_confined
         self.slot.workspace.build(layout, self.is_cancelled)
+        slot = self.slot
+        if self._stands_in and slot.job != self.record.label + self._kind:
+            above = slot.surroundings or Surroundings(slot.folder, slot.folder + ROOT)
+            slot.surroundings = above
+            above.imitate(self._inner[len(ROOT) :])
 
     def prepared(self) -> PreparedRun:
         """Return how the task starts in the workspace."""
@@ -229,21 +251,12 @@ class RunDirectory:
         variables = dict(task.variables)
         if self._monitors_itself:
             variables[WAY_VARIABLE] = self._way.value
-        return task._replace(variables=variables, stray_path=self._stray_path())
+        return task._replace(variables=variables, stray_path=self._stray_path)
 
+    @property
     def _stray_path(self) -> str:
-        """Return the workspace's name, if a local bash would show another in its place.
-
-        Whoever asks for another machine's programs also gets its paths.
-        """
-        needs = self.record.needs
-        submitter = needs.submitter
-        if submitter is None or submitter.is_pool or submitter.is_nested:
-            return ""
-        is_local = self._way is Way.PLAIN and submitter.site == self.files.site
-        if not (is_local and needs_callers_programs(needs, submitter)):
-            return ""
-        return os.path.basename(self.slot.workspace.path)
+        """The part of the workspace's path that a local bash would not show, or ''."""
+        return os.path.basename(self.slot.folder) if self._stands_in else ""
 
     def is_cancelled(self) -> bool:
         """Return whether the workspace is no longer wanted."""
@@ -319,12 +332,16 @@ class RunDirectory:
         self, run: FinishedRun, changes: Changes | None, capture: ResultCapture
     ) -> CollectedRun:
         """In the thread: store what the run's --results ask for."""
+        above = self.slot.surroundings
+        if run.is_wanted and above is not None and above.was_used():
+            self._changes = None  # So the workspace is not used again.
+            return CollectedRun(void=Void(Lack.REAL_PATH, "it uses a folder above"))
         patterns = conditions.split_list(run.record.needs.results or "")
         if changes is None or not patterns:
             return CollectedRun()
         if self._freed_bytes(changes) in run.now_free:
             return CollectedRun(void=Void(Lack.ROOM, OUT_OF_ROOM))
-        stray = self._stray_path()
+        stray = self._stray_path
         path = (
             capture.first_with(os.fsencode(stray), changes, patterns) if stray else ""
         )

@@ -35,7 +35,7 @@ class RunFiles:
         self.loop = loop
         self.directory = directory
         self.workspaces = directory  # The role may choose another folder.
-        self.site = ""  # of this node; see Offer
+        self.node = self.site = ""  # this node's lasting id and site; see Offer
         self.notes = notes
         self.contents = contents
         self._open_way = open_way

@@ -61,6 +61,8 @@ FILES = {
     "print(conf.read_text() if conf.exists() else 'default')\n",
     "settings.py": "import json, os\n"
     "print(*map(os.path.exists, json.load(open('settings.json'))))\n",
+    "upwards.sh": 'until [ -e "$1" ] || [ "$PWD" = / ]; do cd "${PWD%/*}/"; done\n'
+    'cat "$1" 2>/dev/null || echo none\n',
     "length.py": "import os\nprint(len(os.environ.get('API_TOKEN', '')))\n",
     "mean.R": "cat(mean(nchar(readLines(commandArgs(TRUE)[1]))), '\\n')\n",
     "only_here.sh": '[ "$(cat /sys/class/net/eth0/address)" = "$ADDRESS" ]\n',
@@ -96,6 +98,14 @@ ROWS = {
     "a path above in its settings": Row(
         "python3 settings.py {}", HELPER, True, "echo '[\"../conf\"]' >settings.json"
     ),
+    "a computed path above": Row(
+        "cat $(echo fnoc/.. | rev) {} 2>/dev/null | wc -l", HELPER, True
+    ),
+    "a search upwards that finds": Row("sh upwards.sh conf {}", HELPER, True),
+    "a search upwards that does not": Row("sh upwards.sh absent {}"),
+    "a listing above": Row("ls $(echo :: | tr : .) | grep -c conf; : {}", HELPER, True),
+    "a new file above": Row("echo 1 >$(echo :: | tr : .)/{}.new", HELPER, True),
+    "its name": Row('echo "${PWD##*/}" | tr a-z A-Z; : {}'),
     "its path is printed": Row("realpath {}", HELPER, True),
     "its path is in a result": Row("pwd >{}.where", HELPER, True),
     "its path is in a large result": Row(
