@@ -13,6 +13,7 @@ from typing import Iterable
 from records.compat import NamedTuple
 
 TARGETS_MAX = 1000  # of one task
+TOUCHED_MAX = 1000  # likewise
 
 
 class Sharing(str, Enum):
@@ -47,3 +48,11 @@ class DirectWrite(str, Enum):
     NONE = "-"
     CREATED = "n"
     REWRITTEN = "r"
+
+
+class Touched(NamedTuple):
+    """A file inside its directory that a direct run has made, changed or removed."""
+
+    path: str
+    version: str  # its name in place (digests.py) after the run; '' if it is gone
+    was_there: bool

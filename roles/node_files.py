@@ -154,13 +154,16 @@ class NodeFiles:
         if not record.needs.has_workspace:
             return SharedWay(self.runs, runs[0])
         if record.runs[key].is_direct:
-            from node.runs.direct_way import DirectTimes, DirectWay
+            from commands.bash.written_names import written_names
+            from node.delivery.journal import journal_of
+            from node.runs.direct_way import DirectTimes, DirectWay, Naming
 
             times = self._direct_times or DirectTimes(
                 self._owner.config.home, self.deliveries().delivered_at
             )
             self._direct_times = times
-            return DirectWay(self._workspaces(), times, runs[0], recorder)
+            naming = Naming(written_names, journal_of(self._owner.config.home))
+            return DirectWay(self._workspaces(), times, runs[0], recorder, naming)
         if record.needs.file(DIRECTORY_NAME) is None:
             from node.runs.plain_way import PlainWay
 

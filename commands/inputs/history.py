@@ -19,6 +19,7 @@ from records.needs import Layer
 from records.record import Record
 
 ABSENT = ""  # the version of a path that does not exist
+UNKNOWN = "?"  # that of a file before a direct run
 
 Versions = Mapping[str, str]  # by path; only files and links
 
@@ -87,6 +88,8 @@ class History:
 
     async def results(self, record: Record) -> Versions | None:
         """Return what a task produced, or None if that is no longer stored."""
+        if record.touched():
+            return {path: version for path, version, _ in record.touched()}
         size, digest = record.result_manifest()
         if not digest or digest in self._results:
             return self._results.get(digest, {})
@@ -96,14 +99,19 @@ class History:
     async def replaced(self, record: Record) -> Versions:
         """Return those results of a task that took the place of a file it was given."""
         results = await self.results(record) or {}
-        bases = self._bases.get(record.result_manifest().digest, {})
+        bases = self._bases_of(record)
         return {path: results[path] for path in bases if bases[path] != results[path]}
 
     async def created(self, record: Record) -> list[str]:
         """Return the paths of those results of a task where it had found no file."""
         results = await self.results(record) or {}
-        bases = self._bases.get(record.result_manifest().digest, {})
+        bases = self._bases_of(record)
         return [path for path in results if path not in bases]
+
+    def _bases_of(self, record: Record) -> Versions:
+        """Return the versions that a task's results have replaced."""
+        found = {each.path: UNKNOWN for each in record.touched() if each.was_there}
+        return found or self._bases.get(record.result_manifest().digest, {})
 
     async def changes(self, record: Record, index: int) -> list[str] | None:
         """Return the inputs that differ between a task and one part of the reply.

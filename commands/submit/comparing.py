@@ -314,7 +314,7 @@ class InputComparison:
         is_made = _BACKUP.sub("", path) in self._made
         if version != ABSENT and is_made and not self._is_value(path):
             return True
-        if is_in_place(version):
+        if any(map(is_in_place, (version, *produced))):
             sources = () if self._is_stored else self._sources  # It has no hash then.
             if await self.history.is_any_on_disk(path, [*produced, *sources]):
                 return True

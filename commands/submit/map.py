@@ -406,7 +406,8 @@ def _explain_conversions(
     for path in spoiled[: causes.CAUSES_SHOWN]:
         record = continuation.earlier[continuation.converted[path]]
         backup = backup_in(record.brought, path)
-        if path[0] == "/" and backup not in record.brought:  # It was written directly.
+        is_direct = path[0] == "/" or record.touched()
+        if is_direct and backup not in record.brought:
             backup = "your own backup"
         call.err(
             f"{path} is the partial result of a failed task, so it is not run again. "

@@ -20,7 +20,8 @@ async def results_of(history: History, record: Record) -> list[str]:
         for target, write in record.direct_writes()
         if write is DirectWrite.CREATED or target.sharing is not Sharing.COMMON
     ]
-    versions = await history.results(record) if record.brought else {}
+    is_there = record.brought or record.touched()
+    versions = await history.results(record) if is_there else {}
     if versions is None:  # The record itself lists the large ones.
         large = record.runs[record.telling_run() or ""].detail.get("large", ())
         versions = {file.name: file.digest for file in large}

@@ -55,7 +55,7 @@ class ReplacedValues:
         workspace = record.needs.workspace
         if workspace is None or record.state not in (State.DONE, State.FAILED):
             return {}
-        removes = workspace.mirror and record.state is State.DONE
+        removes = record.touched() or (workspace.mirror and record.state is State.DONE)
         replaced = (await self._history.replaced(record)).items()
         return {path: new for path, new in replaced if removes or new != ABSENT}
 

@@ -155,6 +155,11 @@ class Journal:
         has_size = stat.S_ISREG(status.st_mode) and status.st_size == old.size
         return has_size and not file_status.is_written_since(status, old.time_ns)
 
+    def was_outside_result(self, path: str) -> bool:
+        """Return whether a task has once left a file at such a path."""
+        query = "SELECT number FROM outside WHERE path = ?"
+        return bool(self._query(query, [os.fsencode(path)], tuple))
+
     def start_of(self, task: str) -> str:
         """Return what `note_start` has recorded for a task, or ''."""
         query = "SELECT text FROM starts WHERE task = ?"

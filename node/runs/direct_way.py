@@ -2,7 +2,8 @@
 
 Nothing is laid out or collected, so nothing can be undone: the run is never repeated
 (verdicts.py). It must not begin if the user has changed one of its stored inputs since
-the add, because a local bash would have had the earlier version.
+the add, because a local bash would have had the earlier version. What it does to
+those, and to the other files that its line names, is recorded for --resume.
 """
 
 from __future__ import annotations
@@ -12,7 +13,9 @@ import os
 import threading
 import time
 from contextlib import suppress
-from typing import Callable, Sequence
+from itertools import islice
+from stat import S_ISDIR
+from typing import Callable, Iterator, Sequence
 
 from leoronic.shared.file_status import (
     TICK_S,
@@ -31,12 +34,17 @@ from node.running.interfaces import (
     LackRecorder,
     PreparedRun,
 )
+from node.runs.watched_paths import ResultJournal, WatchedPaths
+from node.view.places import child_of
+from node.workspace.inputs_in_place import name_in_place
 from node.workspace.reusable_workspaces import ReusableWorkspaces
 from node.workspace.run_directory import started_in
 from node.workspace.snapshot import layers_of
+from records.compat import NamedTuple
 from records.digests import is_in_place
 from records.ended import HOME_IS_GONE, INPUT_CHANGED, Lack, Void
 from records.submitter import Submitter
+from records.targets import TOUCHED_MAX, Touched
 
 FILE_NAME = "direct"  # in the state directory
 JOBS_MAX = 100  # whose times are kept
@@ -97,6 +105,13 @@ class DirectTimes:
                 self._spans = {job: (a, b) for job, (a, b) in json.load(file).items()}
 
 
+class Naming(NamedTuple):
+    """Finds the files that a line may write, and remembers those that it has made."""
+
+    names_in: Callable[[str], Sequence[str]]
+    journal: ResultJournal
+
+
 class DirectWay:
     """Starts one run in the real directory."""
 
@@ -106,9 +121,13 @@ class DirectWay:
         times: DirectTimes,
         run: GrantedRun,
         recorder: LackRecorder,
+        naming: Naming,
     ) -> None:
         self._slots = slots
         self._times = times
+        self._names_in = naming.names_in
+        self._watched = WatchedPaths(naming.journal, os.path.realpath)
+        self._top = ""  # the directory without links
         self._record = run.record
         self._recorder = recorder
         self._job = run.record.label or run.record.key
@@ -138,15 +157,38 @@ class DirectWay:
             return "it cannot run directly: it was added inside a view"
         if not os.path.isdir(self._directory):
             return HOME_IS_GONE
-        for entry in self._stored_inputs():
+        inputs = self._stored_inputs()
+        for entry in inputs:
             if self._has_user_changed(entry):
                 changed = INPUT_CHANGED.format(entry.path)
                 return f"it has to run directly, but {changed}"
         if given is not None and given.stdin and not is_in_place(given.stdin):
             self._slots.files.contents.restore(given.stdin)
+        self._watch(inputs)
         self._times.begin(self._job)
         self._has_begun = True
         return ""
+
+    def _watch(self, inputs: Sequence[Entry]) -> None:
+        record = self._record
+        self._top = os.path.realpath(self._directory)
+        named = self._names_in(record.needs.typed or record.command)
+        folders = tuple(name + "/" for name in named)
+        within = (entry.path for entry in inputs if entry.path.startswith(folders))
+        own = (path for layer in layers_of(record.needs) for path in layer.only)
+        names = dict.fromkeys((*named, *own, *within))
+        paths = (child_of(self._top, name) for name in names)
+        self._watched.look(paths, is_at_home=True, is_repeat=record.is_later_try)
+
+    def _touched(self) -> Iterator[Touched]:
+        watched = self._watched
+        for path in filter(watched.has_changed, watched.before):
+            watched.write_at(path)
+            before, now = watched.before[path], watched.status_at(path)
+            if not any(each and S_ISDIR(each.st_mode) for each in (before, now)):
+                node = self._slots.files.node
+                version = name_in_place(node, path, stamp_of(now)) if now else ""
+                yield Touched(os.path.relpath(path, self._top), version, bool(before))
 
     def _stored_inputs(self) -> list[Entry]:
         entries = []
@@ -177,22 +219,24 @@ class DirectWay:
         """Do nothing, since it can lack no file."""
 
     async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
-        """Find out whether the directory's disk has filled up."""
+        """Find out what it has written, and whether the disk has filled up."""
         try:
-            is_short = await self._thread.submit(self._end)
+            return [await self._thread.submit(self._end)]
         finally:
             self._thread.close(0)
-        void = (
-            Void(Lack.ROOM, "the disk of its directory is full") if is_short else None
-        )
-        return [CollectedRun(void=void)]
 
-    def _end(self) -> bool:
-        has_begun = self._has_begun
+    def _end(self) -> CollectedRun:
+        remarks = self._watched.settle_backups(self._top)
+        if not self._has_begun:
+            return CollectedRun()
         self._has_begun = False
-        if has_begun:
-            self._times.end(self._job)
-        return has_begun and is_full(self._directory)
+        self._times.end(self._job)
+        full = Void(Lack.ROOM, "the disk of its directory is full")
+        return CollectedRun(
+            void=full if is_full(self._directory) else None,
+            touched=tuple(islice(self._touched(), TOUCHED_MAX)),
+            remarks=remarks,
+        )
 
     def discard(self) -> None:
         """Note that no run has started."""

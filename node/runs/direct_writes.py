@@ -2,16 +2,13 @@
 
 On the caller's machine, and on a mount that both machines share, a write outside the
 directory is real, so no delivery tells of it. The task's targets are therefore looked
-at before and after the run. Their contents are never read.
+at before and after the run.
 """
 
 from __future__ import annotations
 
-import os
-import stat
 from typing import Mapping, Sequence
 
-from leoronic.shared.file_status import has_size_and_time, has_stamp, stamp_of
 from node.contents.disk_presence import DiskHold
 from node.kernel.mounts import mount_sources
 from node.running.interfaces import (
@@ -21,20 +18,10 @@ from node.running.interfaces import (
     PreparedRun,
     RunWay,
 )
+from node.runs.watched_paths import ResultJournal, WatchedPaths
 from node.view.places import descent
-from node.view.worker.known_jobs import KnownJob
 from node.view.worker.view_keeper import ViewKeeper
-from records.compat import Protocol
-from records.targets import DirectWrite, OutsideTarget, Sharing
-
-
-class OutsideJournal(Protocol):
-    """The node's memory of results outside; see node/delivery/journal.py."""
-
-    def is_outside_result(self, path: str) -> bool: ...
-    def note_outside_result(
-        self, path: str, status: os.stat_result, is_delivered: bool
-    ) -> None: ...
+from records.targets import DirectWrite, Sharing
 
 
 class DirectWrites:
@@ -44,21 +31,18 @@ class DirectWrites:
         self,
         way: RunWay,
         views: ViewKeeper,
-        journal: OutsideJournal,
+        journal: ResultJournal,
         runs: Sequence[GrantedRun],
         hold: DiskHold,
     ) -> None:
         self._way = way
         self._views = views
         self._runs = runs
-        self._hold = hold  # A run keeps these disks through a lazy unmount.
         self._loop = views.slots.files.loop
-        self._journal = journal
-        self._before: dict[str, os.stat_result | None] = {}  # of the caller's paths
-        self._unclaimed: set[str] = set()  # those that had no file of the user's
+        # A run keeps the disks of `hold` through a lazy unmount.
+        self._watched = WatchedPaths(journal, hold.path_of)
         self.fetching_s = way.fetching_s
         self.drain = way.drain
-        self.discard = way.discard
 
     async def prepare(self) -> PreparedRun:
         """Prepare the way, and look at the targets."""
@@ -70,51 +54,35 @@ class DirectWrites:
         if not job.is_local:
             paths = _on_shared_mounts(paths, job.index.scope.mounts)
         if paths:
-            await self._loop.in_thread(self._look, paths, job)
+            is_repeat = any(run.record.is_later_try for run in batch)
+            look = self._watched.look
+            await self._loop.in_thread(look, paths, job.caller.is_here, is_repeat)
         return task
 
-    def _look(self, paths: set[str], job: KnownJob) -> None:
-        for path in paths:
-            status = self._before[path] = self._status_at(path)
-            if job.caller.is_here:
-                if status is None or self._journal.is_outside_result(path):
-                    self._unclaimed.add(path)
+    def discard(self) -> None:
+        """Have the way remove what it has placed, and remove the backups."""
+        self._way.discard()
+        if self._watched.before:
+            self._loop.in_thread(self._watched.settle_backups)
 
     async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
         """Have the way keep the results, and look at the targets again."""
         collected = await self._way.collect(runs)
-        if not self._before:
+        if not self._watched.before:
             return collected
         found = await self._loop.in_thread(lambda: list(map(self._writes_of, runs)))
-        return [each._replace(wrote=wrote) for each, wrote in zip(collected, found)]
+        *others, last = (c._replace(wrote=wrote) for c, wrote in zip(collected, found))
+        if runs[-1].is_last:
+            remarks = await self._loop.in_thread(self._watched.settle_backups)
+            last = last._replace(remarks=[*last.remarks, *remarks])
+        return [*others, last]
 
     def _writes_of(self, run: FinishedRun) -> str:
-        letters = "".join(map(self._write_at, run.record.needs.targets))
+        letters = "".join(
+            self._watched.write_at(each.path, each.sharing is Sharing.OWN)
+            for each in run.record.needs.targets
+        )
         return letters.rstrip(DirectWrite.NONE)
-
-    def _write_at(self, target: OutsideTarget) -> DirectWrite:
-        path = target.path
-        before = self._before.get(path)
-        now = self._status_at(path) if path in self._before else None
-        if now is None:
-            return DirectWrite.NONE
-        if not stat.S_ISREG(now.st_mode):
-            is_made = before is None and target.sharing is Sharing.OWN
-            return DirectWrite.CREATED if is_made else DirectWrite.NONE
-        is_unclaimed = path in self._unclaimed
-        if before and has_size_and_time(now, before.st_size, before.st_mtime_ns):
-            # A second `cp -p` changes only the status of its result.
-            if not is_unclaimed or has_stamp(now, stamp_of(before)):
-                return DirectWrite.NONE
-        if is_unclaimed:
-            self._journal.note_outside_result(path, now, is_delivered=False)
-        return DirectWrite.CREATED if before is None else DirectWrite.REWRITTEN
-
-    def _status_at(self, path: str) -> os.stat_result | None:
-        try:
-            return os.lstat(self._hold.path_of(path) or path)
-        except OSError:
-            return None
 
 
 def _on_shared_mounts(paths: set[str], callers: Mapping[str, str]) -> set[str]:

@@ -216,6 +216,8 @@ class Judge:
         """Add a run's outputs and results to its end, and its small ones to `small`."""
         if ended.void is not None and ended.void.kind in (Lack.FILE, Lack.INPUT):
             run.capture.out.forget()  # It may have the zeros that stood for those.
+        for remark in collected.remarks:
+            await run.capture.add_error(f"leoronic: {remark}\n")
         try:
             if run.capture.is_on_disk:
                 out, err = await self._output_thread.submit(run.capture.keep, small)
@@ -265,6 +267,7 @@ def _with_evidence(ended: Ended, collected: CollectedRun) -> Ended:
         covered=collected.is_covered or None,
         whole=collected.whole,
         wrote=collected.wrote or None,
+        touched=collected.touched or None,
     )
 
 

@@ -25,8 +25,8 @@ FIELDS = {
     "cause end took out err left large "
     "home borrowed cpu peak oom way caller trace safety budget "
     "traced generation waited cold "
-    "untraced covered whole build nospace connected wrote lack void missed beyond "
-    "awaits sign blame filled room crowded",
+    "untraced covered whole build nospace connected wrote touched lack void missed "
+    "beyond awaits sign blame filled room crowded",
     # These are encoded by position or number.
     "Workspace": "layers stdin env named withheld mirror recipe umask",
     "StartTime": "text delay_s writer due node wall",

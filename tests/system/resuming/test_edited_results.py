@@ -53,3 +53,16 @@ def test_a_file_that_a_task_converts_is_still_its_input(caller, first):
     resume = "leoronic_map --resume 'sed -i s/^2/x2/ {}.txt' -- a"
     script = f"echo {first} >a.txt; {resume}; echo 22 >a.txt; {resume}; cat a.txt"
     assert caller.check(script) == "x22\n"
+
+
+@pytest.mark.parametrize("line", ["cp {} ../out/{}", "cp {} ../out"])
+def test_an_edit_outside_gets_a_backup_once_the_input_changes(caller, line):
+    resume = f"leoronic_map --resume '{line}' -- a"
+    script = f"""leoronic_undrain; leoronic_drain {caller.worker.address}
+        leoronic_undrain; mkdir ../out; echo first >a; {resume}
+        echo edit >../out/a; echo second >a; {resume}; echo third >a; {resume}
+        cd ../out; ls; cat *"""
+    code, out, err = caller.sh(script)
+    assert (code, out.split()) == (0, ["a", "a.~1~", "third", "edit"]), err
+    assert err.count("out/a was replaced; the previous version is in a.~1~") == 1
+    caller.expect_ways(Way.LOCAL)

@@ -129,6 +129,59 @@ def test_an_update_waits_for_it(tmp_path):
         assert sh(node, script, timeout=200)[:2] == (0, "half\nwhole\n")
 
 
+# --- continuing a direct job ----------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    "line, result",
+    [
+        ("--direct 'cp {} {}.out'", "a.out"),
+        ("--direct 'cp {} small'", "small/a"),
+        ("'cat ../empty {} >small/{}.txt'", "small/a.txt"),
+    ],
+)
+def test_an_edited_result_stays_and_gets_a_backup_once_the_input_changes(
+    node, line, result
+):
+    resume = f"leoronic_map --resume {line} -- a b"
+    script = f"""mkdir small; touch ../empty b; echo first >a; {resume}
+        echo edit >{result}; {resume}; cat {result}
+        echo second >a; {resume}; echo third >a; {resume}; cat {result}*"""
+    code, out, err = sh(node, script)
+    assert (code, out.split()) == (0, ["edit", "third", "edit"]), err
+    assert f"leoronic: {result} was replaced; the previous version is in" in err
+    assert "skipping 2 values" in err and err.count("skipping 1 value") == 2
+
+
+@pytest.mark.parametrize(
+    "line, value",
+    [
+        ("echo x >>{}", "d/a"),
+        ("sed -i \\$ax {}", "d/a"),
+        ("echo x >>{}", "link"),
+        ("for f in {}/*; do echo x >>$f; done", "d"),
+        ("echo x >>d/a; : {}", "1"),
+    ],
+)
+def test_no_value_runs_again_on_what_it_has_changed(node, line, value):
+    resume = f"leoronic_map --resume --direct '{line}' -- {value}"
+    script = f"mkdir d; echo 0 >d/a; ln -s d/a link; {resume}; {resume}; cat d/a"
+    assert sh(node, script)[:2] == (0, "0\nx\n")
+
+
+def test_a_value_runs_again_if_another_job_has_changed_its_input(node):
+    resume = "leoronic_map --resume --direct 'cp {} {}.out' -- a"
+    script = f"""echo 1 >a; {resume}; leoronic_run --direct 'echo 2 >a'; {resume}
+        cat a.out; rm a.out; {resume.replace("resume", "remake")}; cat a.out*"""
+    assert sh(node, script)[:2] == (0, "2\n2\n")
+
+
+def test_a_value_does_not_run_on_the_partial_result_of_its_failed_task(node):
+    resume = "leoronic_map --resume --direct 'echo x >>{}; false' -- a"
+    code, out, err = sh(node, f"echo 0 >a; {resume}; {resume} || cat a")
+    assert out == "0\nx\n" and "Restore it from your own backup" in err
+
+
 # --- what a copy at home would get wrong ----------------------------------------------
 
 
@@ -149,6 +202,39 @@ def test_a_copy_that_has_written_outside_is_not_repeated_for_its_path(node):
 )
 def test_the_real_path_leads_to_the_tasks_own_files(node, script):
     assert sh(node, script)[:2] == (0, "1\n")
+
+
+UP = "$(echo :: | tr : .)"  # The add cannot see where this leads.
+
+
+@pytest.mark.parametrize("options", ["", "--programs any"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        f"cat {UP}/conf",
+        f"cat {UP}/{UP}/project/data/rate",
+        f"test -d {UP}/data && echo 9",
+        f"cp -a {UP}/conf c; cat c",
+        f"tar cC {UP} conf | tar xO",
+        f"echo 9 >n; mv n {UP}/new; cat {UP}/new",
+        f"rm {UP}/conf; echo 9",
+    ],
+)
+def test_a_computed_path_above_leads_to_the_real_files(node, options, line):
+    prepare = "mkdir ../data; echo 9 | tee ../conf >../data/rate"
+    code, out, err = sh(node, f"{prepare}; leoronic_run {options} '({line}) 2>&-; :'")
+    assert (code, out) == (0, "9\n") and "directly" in err, err
+    assert (node.work.parent / "conf").exists() != line.startswith("rm")
+
+
+def test_a_name_that_is_not_above_leaves_a_job_in_its_copies(node):
+    line = f"test -e {UP}/absent || echo ${{PWD##*/}} {{}}"
+    code, out, err = sh(node, f"leoronic_map '{line}' -- 1 2")
+    assert (code, out, err) == (0, "work 1\nwork 2\n", "")
+
+
+def test_with_any_programs_a_task_at_home_still_prints_the_real_path(node):
+    assert sh(node, "leoronic_run --programs any pwd")[:2] == (0, f"{node.work}\n")
 
 
 # --- a standard input that is not sent ------------------------------------------------
