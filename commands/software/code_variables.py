@@ -1,7 +1,7 @@
-"""The variables that a command's own code appears to read, and the paths that it names.
+"""The variables that a command's own code appears to read, and the programs it calls.
 
 This is a search for the usual spellings, not a parser. A variable that it misses is
-sent all the same. The paths matter because no stub can stand in for /usr/bin/convert.
+sent all the same.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ CALLERS_ROOT = "/.leoronic/caller"  # in a full view; see node/view/server/mount
 IRRELEVANT = (
     r"/(?:proc|sys|dev(?!/shm/(?!sem\.))|run(?!/media)|var/(?:cache|run))(?:/|$)"
     r"|/etc/(?:ld\.so\.|hosts$|resolv\.conf$|mtab$)"
-    r"|.*/(?:__pycache__|\.cache/(?:matplotlib|fontconfig|pip)|leoronic-stubs)"
+    r"|.*/(?:__pycache__|\.cache/(?:matplotlib|fontconfig|pip))"
     r"|(?:/usr/lib\w*|/lib\w*|%s)(?:/(?!.*-packages/)|$)"
 )
 INSTALLED_PACKAGE = re.compile(r"/(?:site|dist)-packages(?:/|$)")

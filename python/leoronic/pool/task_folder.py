@@ -34,9 +34,7 @@ sys.path[0] = "/proc/%s/fd/%d" % (os.readlink("/proc/self"), archive)
 from leoronic.on_node.task import main
 sys.exit(main())
 """
-# On a node without the script's environment, the PATH begins with a stub for python3.
 START = """python=$(
-case ${{PATH%%:*}} in (*/leoronic-stubs*) PATH=${{PATH#*:}} ;; esac
 [ "${way}" != {unsuited} ] && command -v {python} || command -v python3)
 export PYTHONHASHSEED={hash_seed} PYTHONOPTIMIZE={optimize}
 exec "$python" -B {program} "$@"

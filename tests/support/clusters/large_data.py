@@ -43,15 +43,17 @@ def stored(node):
     return found
 
 
-def await_bound(*nodes, besides=0):
+def await_bound(*nodes, besides=0, earlier=()):
     """Wait until the copies on some nodes are within the bound.
 
     Small contents do not count. A call that adds no task leaves its manifests for ten
     minutes, in addition to the bound, and earlier tests have used the same nodes.
+    It also leaves the inputs that it has copied, so `earlier` contents do not count.
     """
 
     def size(node):
-        return sum(len(data) for data in stored(node) if len(data) > SMALL_BYTES)
+        own = (data for data in stored(node) if data not in earlier)
+        return sum(len(data) for data in own if len(data) > SMALL_BYTES)
 
     until(
         "the copies are within the bound",

@@ -38,6 +38,7 @@ class Row(NamedTuple):
     setup: str = ""  # runs first, in the caller's shell
     needs: str = ""  # programs of this host
     combines: bool = True  # It changes no input, and succeeds.
+    options: str = ""  # of the map
 
 
 VALUES = "a.txt", "b c.txt", "it's.txt"
@@ -65,6 +66,7 @@ FILES = {
     'cat "$1" 2>/dev/null || echo none\n',
     "length.py": "import os\nprint(len(os.environ.get('API_TOKEN', '')))\n",
     "mean.R": "cat(mean(nchar(readLines(commandArgs(TRUE)[1]))), '\\n')\n",
+    "slow.sh": "sh only_here.sh || exec sleep 600\n",
     "only_here.sh": '[ "$(cat /sys/class/net/eth0/address)" = "$ADDRESS" ]\n',
 }
 VENV = """python3 -m venv --without-pip ../venv; . ../venv/bin/activate
@@ -77,6 +79,12 @@ until grep -oP 'port \\K\\d+' ~/server.log >port; do sleep 0.05; done
 LOCK = "touch lock; exec 8>>lock; flock 8"
 AT_HOME = "export ADDRESS=$(cat /sys/class/net/eth0/address)"
 OLD = "touch -a -d 2001-01-01 a.txt data/rate; touch -m -d 2000-01-01 a.txt data/rate"
+
+
+def slow_elsewhere(line, options="--timeout 3"):
+    return Row(line, HOME, setup=AT_HOME, combines=False, options=options)
+
+
 ROWS = {
     "tools": Row("sort {} | tee {}.sorted | head -1"),
     "a program in a script's pipeline": Row("perl width.pl {}"),
@@ -148,6 +156,14 @@ ROWS = {
     "a failure only elsewhere": Row(
         "sh only_here.sh && cat {}", HOME, setup=AT_HOME, combines=False
     ),
+    "a time-out only elsewhere": slow_elsewhere("sh slow.sh; cat {}"),
+    "a time-out after half a result": slow_elsewhere(
+        "echo half >{}.t; sh slow.sh; echo whole >>{}.t"
+    ),
+    "a time-out that the task hides": slow_elsewhere(
+        "trap 'exit 0' TERM; sh slow.sh & wait; cat {}"
+    ),
+    "a time-out of its own": slow_elsewhere("timeout 2 sh slow.sh && cat {}", ""),
 }
 
 LOOP = """code=0
@@ -200,7 +216,7 @@ def _outcome(machine, row, script):
     return (code, out, tree(top)), err.decode(errors="replace")
 
 
-def compare(machine, row, occupies_home, options=""):
+def compare(machine, row, occupies_home):
     """Check that a row gives the local result; return the places where its tasks ran.
 
     A place is a machine's name, and whether the run was direct.
@@ -210,7 +226,8 @@ def compare(machine, row, occupies_home, options=""):
     line = shlex.quote(row.line.replace("{}", '"$1"'))
     expected, err = _outcome(machine, row, LOOP.format(values=values, line=line))
     assert not err, "the line prints an error in a local loop"
-    script = f"leoronic_map --name case {options} {shlex.quote(row.line)} -- {values}"
+    call = f"leoronic_map --name case {row.options}"
+    script = f"{call} {shlex.quote(row.line)} -- {values}"
     if occupies_home:
         script = OCCUPIED.format(home=machine.address, map=script)
     found, err = _outcome(machine, row, "leoronic_clean >&2\n" + script)

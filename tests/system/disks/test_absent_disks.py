@@ -192,6 +192,7 @@ def test_results_wait_for_room_on_a_second_disk(caller, disk, ending):
         ("LANGUAGE=de LC_ALL=C.UTF-8 cp {} ../usb/", 2_500_000),
         ("tar c {} | tar x -C ../usb", 2_500_000),
         extra("tar c {} | tar x -C ../usb 2>&-", 0),
+        extra("dd if={} of=../usb/{} status=none 2>/dev/null", 2_500_000),
         extra("cp -t ../usb {} 2>&- || { rm ../usb/{}; echo voll >&2; }", 2_500_000),
     ],
 )

@@ -189,13 +189,14 @@ def test_a_result_spares_a_file_that_changed_after_it_was_read(caller, action, n
     "line", ["echo x >>{}", "{ cat {}; echo x; } >{}.new; mv {}.new {}"]
 )
 def test_tasks_replace_their_inputs_once_and_the_library_does_not_double(caller, line):
+    earlier = set(stored(caller.node))
     files, gate = library(caller.folder, "abcd"), Gate(caller)
     caller.check(f"leoronic_add --name other '{gate.line}'")  # It could open any file.
     call = f"leoronic_map --resume --name job '{line}' -- a b c d"
     caller.check(call)
     assert not set(files.values()) & set(stored(caller.node))
     gate.open()
-    await_bound(caller.node)
+    await_bound(caller.node, earlier=earlier)
     assert "skipping 4 values" in caller.sh(call + "; leoronic_wait other")[2]
     now = {path.name: path.read_bytes() for path in caller.folder.iterdir()}
     assert now == {name: data + b"x\n" for name, data in files.items()}
