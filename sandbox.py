@@ -37,7 +37,7 @@ from node.loop import Loop, clock
 from node.running.disks import ANSWER_S, DiskWatch, describe
 from node.running.environment import task_environ, which
 from node.running.execution import GRACE_S, LINGER_S, Execution
-from node.running.interfaces import UNBOUND, PreparedRun, Workspaces
+from node.running.interfaces import PreparedRun, Workspaces
 from node.running.output_capture import PIPE_BYTES, OutputCapture, OutputStore
 from node.running.slots import InheritedState, Slot
 from node.running.storage_guard import StorageGuard
@@ -388,7 +388,7 @@ class Sandbox:
             node = str(self._listener.offer["lasting_id"])
             await self.disks.make_room(disk_of_run(record, batch.run.key, node))
         task = await batch.way.prepare()
-        binding = task.view.binding if task.view else UNBOUND
+        binding = task.binding
         is_traced = _needs_sigill_detector(record.needs)
         if not slots[0].suits(binding, is_traced):
             slots.append(self.supervisor.reserve(binding, is_traced))
@@ -454,8 +454,8 @@ class Sandbox:
         batch.shares_mounts = task.shares_mounts
         run.capture.out.sought = os.fsencode(task.stray_path)
         batch.execution = self.supervisor.execute(slot, batch.changed.set)
-        if task.view is not None and task.view.on_question is not None:
-            batch.execution.on_question = task.view.on_question
+        if task.on_question is not None:
+            batch.execution.on_question = task.on_question
         fetched_s = batch.way.fetching_s()
         batch.execution.fetching_s = lambda: batch.way.fetching_s() - fetched_s
         self._set_memory_rules(batch.execution, run.record)

@@ -545,4 +545,5 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "lean": flag,
     "unkept": flag,
     "stay": DIGEST,
+    "setid": flag,
 }

@@ -109,6 +109,7 @@ class Submitter(NamedTuple):
     # The name under which the submitter has the caller's variables that do not travel;
     # see node/store/home_variables.py. '' if no shell was asked.
     staying: str = ""
+    calls_set_id: bool = False  # Its line or code names a program that gains rights.
 
     @property
     def is_open_ended(self) -> bool:
@@ -166,6 +167,7 @@ def demands_of(submitter: Submitter | None) -> Submitter | None:
         is_tools_only=False,
         features="",
         staying="",
+        calls_set_id=False,
     )
 
 

@@ -1,7 +1,8 @@
 """The servers of the caller's machine whose addresses a call spells out. May block.
 
-A view notices each use of one (node/runs/questions.py). This guess is for the tasks
-that may run on another machine without a view: those with `--programs any`, and pools.
+A view or a copy notices each use of one (node/runs/questions.py). This guess is only
+for pools, and with `--programs any` for the copies that cannot do so: on a borrowed
+node, without a seccomp listener, or with a set-id program.
 """
 
 from __future__ import annotations

@@ -26,6 +26,7 @@ from node.contents.hashing import digest_of
 from node.software import likeness, probing, profile
 from node.software.job_setting import OF_ONE_MACHINE
 from node.software.system import processor_features
+from node.view.caller.privileged import has_capabilities, is_set_id
 from records.checks import canonical
 from records.compat import NamedTuple
 from records.needs import File
@@ -138,6 +139,7 @@ class Surveyor:
         self._runs_files = self._interprets = False
         self._is_tools_only = True
         self._calls_set_id = False  # which would not work in a view
+        self._has_privileged_build = False  # Its code may call such a program.
 
     def survey(self, commands: Sequence[str], code: Code, stores: bool) -> Survey:
         """Look up what some lines and their code call. A dry run `stores` nothing."""
@@ -163,6 +165,7 @@ class Surveyor:
             links=tuple(self._links.items())[:REQUIREMENTS_MAX],
             variables_read=_hash_of(referred) if referred else "",
             serves_views=not self._calls_set_id,
+            calls_set_id=self._calls_set_id or self._has_privileged_build,
             usage=self._usage(commands[0], code) if commands else "",
             is_tools_only=is_all_read and self._is_tools_only and not loads_packages,
             features=processor_features(),
@@ -244,6 +247,9 @@ class Surveyor:
         with suppress(OSError):
             path = probing.find_program(name, self._environ)
             self._builds[name] = likeness.build_of(path)
+            mode = os.stat(path).st_mode
+            is_privileged = is_set_id(mode) or has_capabilities(path, mode)
+            self._has_privileged_build |= is_privileged and os.geteuid() != 0
 
     def _add_sent(self, name: str) -> None:
         """Require what an executable of the directory needs."""

@@ -25,6 +25,7 @@ from commands.software.survey import Survey
 from commands.submit import unknown_program
 from conditions import ConditionKind
 from node.links.services import Service
+from node.view.abilities import MAY_LACK_LISTENER
 from records.needs import Needs
 from records.node_properties import selects_untrusted
 from records.record import Record
@@ -249,7 +250,7 @@ def _with_way_for_files(
         return submitter._replace(home="", paths=())
     if submitter.direct:
         return submitter._replace(home_only=ASKED_FOR, reads_unkept_status=False)
-    if survey.server and (submitter.programs == ANY or submitter.is_pool):
+    if survey.server and _may_go_unobserved(submitter, workers):
         remedy = "To use others, write this machine's address, or add: --programs node"
         submitter = submitter._replace(home_only=f"it uses {survey.server}. {remedy}")
     if survey.unkept_status and not submitter.is_pool:
@@ -261,6 +262,16 @@ def _with_way_for_files(
     if submitter.programs == ANY and not submitter.above:
         return submitter._replace(above=survey.output_outside)
     return submitter
+
+
+def _may_go_unobserved(submitter: Submitter, workers: list[Worker]) -> bool:
+    """Return whether another machine might run a task without judging its servers."""
+    if submitter.is_pool or submitter.programs != ANY:
+        return submitter.is_pool
+    others = (each for each in workers if each.lasting_id != submitter.node)
+    return submitter.calls_set_id or any(
+        each.viewless in MAY_LACK_LISTENER or not each.is_trusted for each in others
+    )
 
 
 def _check_nodes_paths(submitter: Submitter, survey: Survey) -> None:

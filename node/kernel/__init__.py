@@ -4,6 +4,7 @@ No other module of a node uses ctypes or ioctl.
 
     battery          whether this machine is unplugged
     call_filter    * the seccomp filter of a sealed copy
+    copy_filter    * the filter of question_filter, for a task without a view
     file_calls       reflinks, generations of inodes, and leases
     file_locks       whether a file is locked for writing
     fuse             the messages of the FUSE protocol

@@ -344,7 +344,8 @@ class Parent:
     def _start(self) -> bool:
         """Wait for a request and start its bash; return whether that worked."""
         request, fds = self._receive()
-        tasks, directory, stdin, variables, umask, view, batch = marshal.loads(request)
+        *fields, observer, view, batch = marshal.loads(request)
+        tasks, directory, stdin, variables, umask = fields
         os.umask(self._umask if umask is None else umask)
         self._received_signals()  # Earlier ones are not this task's doing.
         hard = resource.getrlimit(RLIMIT_LOCKS)[1]
@@ -362,6 +363,8 @@ class Parent:
             if view:
                 self._start_in_view(tasks, environ, fds, directory, view, batch)
             else:
+                if observer and self._renamer is None:
+                    self._observe(observer)
                 self._spawn(tasks[0], environ, fds)
         except (OSError, ValueError) as error:
             self._abandon()
@@ -373,6 +376,16 @@ class Parent:
             for fd in fds:
                 os.close(fd)
         return self._shell != 0 or self._status is not None
+
+    def _observe(self, sources: Sources) -> None:
+        """Filter all further tasks, which have no view; see copy_filter.py."""
+        try:
+            questioner = _load(sources).CopyQuestioner(self._ask)
+        except (ImportError, RuntimeError):  # Python lacks ctypes, or a thread.
+            return
+        self._renamer = questioner
+        if questioner.holds_starts:
+            self._launch = spawn_by_fork
 
     def _spawn(self, task: Task, environ: Environ, fds: list[int]) -> None:
         self._cpu_s = 0.0

@@ -5,8 +5,10 @@ A held call becomes a *question*, which node/runs/questions.py answers:
 
     tcp PID HOST PORT     it connects, or sends a datagram (udp)
     unix PID NAME         the same for a socket file, or an abstract name
+    hidden PID            it does one of these, but its memory may not be read
     lock PID PATH FILE    it takes a lock, or tests for one; FILE is DEVICE:INODE
     room PID              it reserves more room in its view than the disk has
+    set-id PID PATH       it starts such a program; see copy_filter.py
 
 Names and paths are in hex. The question travels with a pipe, into which the node writes
 an error number, or 0 to let the call proceed. If the node closes the pipe instead, the
@@ -48,13 +50,25 @@ TYPE_CHECKING = False  # typing would slow the start
 if TYPE_CHECKING:
     from typing import Callable, Sequence
 
-NAMES = "connect", "sendto", "flock", "fcntl", "fallocate", "socketcall"
-NUMBERS = {  # of those calls, by audit number. On 32 bits, fcntl is fcntl64.
-    0xC000003E: (42, 44, 73, 72, 285),  # x86-64
-    0x40000003: (362, 369, 143, 221, 324, 102),  # i386
-    0xC00000B7: (203, 206, 32, 25, 47),  # 64-bit ARM
-    0x40000028: (283, 290, 143, 221, 352),  # 32-bit ARM
+ARCHITECTURES = tuple(CALLS)  # x86-64, i386, 64-bit ARM and 32-bit ARM
+NUMBERS = {  # in that order; 0 where a call does not exist
+    "connect": (42, 362, 203, 283),
+    "sendto": (44, 369, 206, 290),
+    "socketcall": (0, 102, 0, 0),
+    "flock": (73, 143, 32, 143),
+    "fcntl": (72, 221, 25, 221),  # On 32 bits, that is fcntl64.
+    "fallocate": (285, 324, 47, 352),
+    "execve": (59, 11, 221, 11),
+    "execveat": (322, 358, 281, 387),
 }
+NAMES = {
+    (architecture, number): name
+    for name, numbers in NUMBERS.items()
+    for architecture, number in zip(ARCHITECTURES, numbers)
+    if number
+}
+CONNECTING = "connect", "sendto", "socketcall"
+IN_A_VIEW = (*CONNECTING, "flock", "fcntl", "fallocate")
 IS_WIDE = 0x80000000  # in an audit number
 SOCKET_CALLS = {3: "connect", 11: "sendto"}
 LOCK_COMMANDS = 5, 6, 7, 12, 13, 14, 36, 37, 38  # F_GETLK, F_SETLK and their variants
@@ -80,14 +94,14 @@ SYSTEM_SOCKETS = (
 DESKTOP_SOCKETS = "bus", "at-spi/", "wayland-", "pulse/", "pipewire-"  # in /run/user/N
 
 
-def _rules() -> bytes:
-    """Return instructions that hold our calls, and pass the others on to the next."""
+def rules_for(names: Sequence[str]) -> bytes:
+    """Return instructions that hold some calls, and pass the others on to the next."""
     rules = []
-    for architecture, numbers in NUMBERS.items():
+    for column, architecture in enumerate(ARCHITECTURES):
         block = [(LOAD, 0, 0, 0)]
-        for name, number in zip(NAMES, numbers):
+        for name in (name for name in names if NUMBERS[name][column]):
             verdict = _verdict_on(name)
-            block += [(JUMP_IF_EQUAL, 0, len(verdict), number), *verdict]
+            block += [(JUMP_IF_EQUAL, 0, len(verdict), NUMBERS[name][column]), *verdict]
         rules += [(LOAD, 0, 0, 4), (JUMP_IF_EQUAL, 0, len(block), architecture), *block]
     return b"".join(struct.pack("HBBI", *rule) for rule in rules)
 
@@ -146,7 +160,7 @@ class Questioner(Renamer):
         self._allowed = set()
 
     def _instructions(self) -> bytes:
-        return _rules() + rename_rules()
+        return rules_for(IN_A_VIEW) + rename_rules()
 
     def _settle_in(self) -> bool:
         has_listener = super()._settle_in()
@@ -156,7 +170,7 @@ class Questioner(Renamer):
     def _answer(self, number: int, pid: int, call: int, kind: int, *words: int) -> None:
         if call in CALLS[kind]:
             return super()._answer(number, pid, call, kind, *words)
-        name = NAMES[NUMBERS[kind].index(call)]
+        name = NAMES[kind, call]
         try:
             question = self._question(name, pid, bool(kind & IS_WIDE), words)
         except (OSError, struct.error):  # The kernel finds a bad argument too.

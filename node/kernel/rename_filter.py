@@ -44,6 +44,7 @@ CALLS = {
 SECCOMP = {("x86", "i386", "i586", "i686"): (354, 317), ("arm", "aarch"): (383, 277)}
 LOAD, JUMP_IF_EQUAL, RETURN = 0x20, 0x15, 0x06
 SET_FILTER, ALLOW, NOTIFY = 1, 0x7FFF0000, 0x7FC00000
+ALLOW_ALL = struct.pack("HBBI", RETURN, 0, 0, ALLOW)  # a filter's last instruction
 # With a listener, and without the slow defences that seccomp implies before Linux 5.16.
 FILTER_FLAGS = 8 | 4
 UNINTERRUPTED = 32  # since Linux 5.19: no signal ends a call that has been received
@@ -74,8 +75,7 @@ def rename_rules() -> bytes:
         rules += [(LOAD, 0, 0, 4), (JUMP_IF_EQUAL, 0, 6, architecture), (LOAD, 0, 0, 0)]
         rules += [(JUMP_IF_EQUAL, 3 - i, 0, each) for i, each in enumerate(numbers)]
         rules += [(RETURN, 0, 0, ALLOW), (RETURN, 0, 0, NOTIFY)]
-    rules.append((RETURN, 0, 0, ALLOW))
-    return b"".join(struct.pack("HBBI", *rule) for rule in rules)
+    return b"".join(struct.pack("HBBI", *rule) for rule in rules) + ALLOW_ALL
 
 
 def listen(instructions: bytes = b"") -> int:

@@ -51,10 +51,10 @@ class CallQuestion(NamedTuple):
 
 
 class SlotBinding(NamedTuple):
-    """What a slot can never undo once it has entered a view."""
+    """What a slot can never undo once it has entered a view, or got a filter."""
 
     server: int = 0  # the pid of the view server whose user namespace it has joined
-    filters_renames: bool = False
+    has_filter: bool = False
     is_sealed: bool = False  # A sealed slot is not used again.
 
 
@@ -72,12 +72,6 @@ class ViewEntry(NamedTuple):
     way: Way
     undoing: Undoing | None = None  # if further tasks follow
     sealing: Sealing | None = None
-    on_question: Callable[[CallQuestion], None] | None = None
-
-    @property
-    def binding(self) -> SlotBinding:
-        """The binding that a slot has once it has entered this view."""
-        return SlotBinding(self.server, bool(self.overlays), self.sealing is not None)
 
 
 class LackRecorder(Protocol):
@@ -109,6 +103,16 @@ class PreparedRun(NamedTuple):
     tools: Container[str] = ()  # programs that those may start without a bash
     shares_mounts: bool = False  # It may write straight to its caller's files.
     stray_path: str = ""  # It is void if it prints this name of its workspace.
+    observer: Sequence[tuple[str, str]] = ()  # without a view: copy_filter's modules
+    on_question: Callable[[CallQuestion], None] | None = None
+
+    @property
+    def binding(self) -> SlotBinding:
+        """The binding that a slot has once it has started this run."""
+        view = self.view
+        if view is None:
+            return SlotBinding(has_filter=bool(self.observer))
+        return SlotBinding(view.server, bool(view.overlays), view.sealing is not None)
 
 
 class FinishedRun(NamedTuple):

@@ -119,11 +119,13 @@ class Slot:
             sealing = task.view.sealing
             seal = None if sealing is None else (sealing.modules, sealing.plan)
             view = *task.view[:5], seal  # marshal accepts only plain tuples.
-            self.binding = task.view.binding
             if task.followers:
                 batch = is_merged, *(task.view.undoing or ())
         self.quick_ends = []
-        request = marshal.dumps((*fields, view, batch), MARSHAL_VERSION)
+        self.binding = self.binding if task.binding == UNBOUND else task.binding
+        request = marshal.dumps(
+            (*fields, list(task.observer), view, batch), MARSHAL_VERSION
+        )
         request = LENGTH.pack(len(request)) + request
         fds = [task.stdin, *outputs] if isinstance(task.stdin, int) else outputs
         rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack(f"{len(fds)}i", *fds)

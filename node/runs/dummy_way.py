@@ -100,7 +100,9 @@ class DummyWay:
         if self._watched >= 0:
             directory.files.loop.watch(self._watched, self.drain)
         self.drain()
-        return directory.prepared()
+        return self._questions.in_copy(
+            directory.prepared(), directory.files.is_untrusted
+        )
 
     def _on_denied(self, why: str, path: str) -> None:
         scope = self._job.index.scope

@@ -29,6 +29,7 @@ from records.targets import Sharing
 from records.ways import Way, was_cut_off_at_home
 
 EARLIER_RESULTS = "a result of an earlier task"  # a miss that is not a path
+RUNS_SET_ID = "it runs the set-id program "
 TOUCHES_MAX = 3  # runs of a task that are repeated for a new status of one file
 PARTIALS_MAX = 2  # runs elsewhere that meet a partial result, before the job moves home
 DELIVERY_LOOK_S = 0.1
@@ -72,7 +73,7 @@ def void_by_denial(
         return Void(Lack.VERSION, f"it opens {shown}, which cannot be read")
     if why == SET_ID:
         kind = Lack.HOME if way is Way.FULL else Lack.NO_VIEW
-        return Void(kind, f"it runs the set-id program {shown}")
+        return Void(kind, RUNS_SET_ID + shown)
     reasons = {
         TOO_LARGE: f"the listing for {shown} is over 64 MiB or 500,000 names",
         UNFOLLOWED: f"{shown} did not answer at the add",

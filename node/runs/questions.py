@@ -11,8 +11,8 @@ A connection is judged by who would take it:
 
 A run whose connection has been noted is not repeated (verdicts.py), so it waits if its
 caller does not answer. A task that has asked for this machine or its programs uses its
-servers, as if it were at home. A view hides the socket files of its directory, even at
-home, so those need a direct run.
+servers, as if it were at home. A view or a copy hides the socket files of its
+directory, even at home, so those need a direct run.
 
 A task locks its own copy of a file. So it is void if the original is locked for
 writing. A caller that does not answer is taken to be switched off, and to hold no lock.
@@ -26,12 +26,14 @@ import socket
 from typing import Sequence
 
 from leoronic.shared.file_status import is_touched_since
+from node import program
 from node.futures import LoopFuture, spawn
 from node.kernel import listeners
 from node.kernel.mounts import boot_id
 from node.kernel.processes import ProcessTable
 from node.loop import Loop
-from node.running.interfaces import CallQuestion, LackRecorder
+from node.running.interfaces import CallQuestion, LackRecorder, PreparedRun
+from node.runs.lacks import RUNS_SET_ID
 from node.view.places import cache_around, child_of, is_within
 from node.view.view_frames import Head
 from node.view.worker.known_jobs import KnownJob
@@ -43,6 +45,13 @@ from records.ways import Way, asks_for_nodes_programs
 PROCEED = 0
 RETRY_S = 1.0  # between two requests to a caller that does not answer
 FOR_A_PORT = ". To use other machines, write your machine's address"
+# Each module imports only those before it.
+FILTER = program.modules_of(
+    "node/kernel/rename_filter.py",
+    "node/kernel/process_memory.py",
+    "node/kernel/question_filter.py",
+)
+COPY_FILTER = [*FILTER, *program.modules_of("node/kernel/copy_filter.py")]
 
 
 class LocalServer(NamedTuple):
@@ -71,6 +80,24 @@ class Questions:
         self._way = way
         self._recorder = recorder
         self._open: list[LoopFuture[None]] = []
+        self._workspace = ""  # of a copy
+        self._keeps_servers = job.is_local or way is Way.LOCAL or _asks_for_node(record)
+
+    def in_copy(self, task: PreparedRun, is_untrusted: bool) -> PreparedRun:
+        """Return a run in a copy with a filter, unless that would take its rights.
+
+        A pool's call has its own monitor, and an untrusted node cannot ask the caller.
+        """
+        submitter = self._record.needs.submitter
+        voids = (run.evidence.void for run in self._record.runs.values())
+        self._job.runs_set_id |= any(each.startswith(RUNS_SET_ID) for each in voids)
+        if submitter is None or submitter.is_pool:
+            return task
+        if submitter.calls_set_id or self._job.runs_set_id:
+            return task
+        self._workspace = task.directory
+        self._keeps_servers |= is_untrusted
+        return task._replace(observer=COPY_FILTER, on_question=self.take)
 
     def take(self, question: CallQuestion) -> None:
         """Answer a question, or close it once its run is void."""
@@ -112,7 +139,14 @@ class Questions:
         if question.kind == "room":
             self._recorder.note(OUT_OF_ROOM, Lack.ROOM)
             return PROCEED
+        if question.kind == "hidden":
+            question.on_connected()
+            return PROCEED
         subject = bytes.fromhex(question.words[0])
+        if question.kind == "set-id":
+            self._job.runs_set_id = True
+            self._recorder.note(RUNS_SET_ID + os.fsdecode(subject), Lack.SERVER)
+            return PROCEED
         if question.kind == "lock":
             if self._is_copy(os.fsdecode(subject)):
                 folder, name = os.path.split(os.fsdecode(subject))
@@ -122,7 +156,9 @@ class Questions:
             return PROCEED
         parent = self._recorder.parent_pid
         if question.kind == "unix":
-            server = await self._loop.in_thread(_at_name, question, subject, parent)
+            server = await self._loop.in_thread(
+                self._at_name, question, subject, parent
+            )
             return await self._use(server, question)
         host = listeners.plain_host(subject)
         if not (listeners.is_loopback(host) or listeners.is_this_machine(host)):
@@ -141,7 +177,9 @@ class Questions:
             return PROCEED
         path = str(server.request["path"])
         is_file = server.request["protocol"] == "file"
-        is_hidden = is_file and is_within(path, self._job.index.scope.directory)
+        # A copy at home finds such a file by the directory's real path.
+        is_absent = is_file and not server.is_taken
+        is_hidden = is_absent and is_within(path, self._job.index.scope.directory)
         if self._keeps_servers and not is_hidden:
             if server.is_taken:
                 question.on_connected()
@@ -163,13 +201,22 @@ class Questions:
             )
         return server.refusal if server.is_taken else PROCEED
 
-    @property
-    def _keeps_servers(self) -> bool:
-        needs = self._record.needs
-        submitter = needs.submitter
-        if submitter is None or self._way is Way.LOCAL:
-            return True
-        return submitter.is_for_one_machine or asks_for_nodes_programs(needs, submitter)
+    def _at_name(
+        self, question: CallQuestion, name: bytes, parent: int | None
+    ) -> LocalServer | None:
+        """In a thread: like `_at_port`, for a Unix socket."""
+        if name.startswith(b"\0"):
+            return _at_abstract_name(name, parent)
+        status = listeners.socket_file_at(b"/proc/%d/root%s" % (question.pid, name))
+        # The kernel's table has such a name only as it was typed, so its age must tell.
+        if status is not None and is_touched_since(status, question.since_ns):
+            return None
+        path = "/" + os.path.normpath(os.fsdecode(name)).lstrip("/")
+        copy = self._workspace and os.path.realpath(self._workspace)
+        if copy and is_within(path, copy):
+            path = self._job.index.scope.directory + path[len(copy) :]
+        request = {"protocol": "file", "path": path}
+        return LocalServer(request, path, status is not None, errno.ENOENT)
 
     # --- locks ------------------------------------------------------------------------
 
@@ -203,26 +250,20 @@ def _at_port(
     return LocalServer({**request, "path": "/"}, f"{shown}:{port}", bool(found))
 
 
-def _at_name(
-    question: CallQuestion, name: bytes, parent: int | None
-) -> LocalServer | None:
-    """In a thread: like `_at_port`, for a Unix socket."""
-    if name.startswith(b"\0"):
-        found = listeners.listeners_named(name)
-        request: Head = {"protocol": "abstract", "address": name.hex(), "path": "/"}
-        shown = name.replace(b"\0", b"@").decode("utf-8", "replace")
-        return (
-            None
-            if _are_own(found, parent)
-            else LocalServer(request, shown, bool(found))
-        )
-    status = listeners.socket_file_at(b"/proc/%d/root%s" % (question.pid, name))
-    # The kernel's table has such a name only as it was typed, so its age must tell.
-    if status is not None and is_touched_since(status, question.since_ns):
+def _at_abstract_name(name: bytes, parent: int | None) -> LocalServer | None:
+    found = listeners.listeners_named(name)
+    if _are_own(found, parent):
         return None
-    path = "/" + os.path.normpath(os.fsdecode(name)).lstrip("/")
-    request = {"protocol": "file", "path": path}
-    return LocalServer(request, path, status is not None, errno.ENOENT)
+    request: Head = {"protocol": "abstract", "address": name.hex(), "path": "/"}
+    shown = name.replace(b"\0", b"@").decode("utf-8", "replace")
+    return LocalServer(request, shown, bool(found))
+
+
+def _asks_for_node(record: Record) -> bool:
+    submitter = record.needs.submitter
+    if submitter is None or submitter.is_for_one_machine:
+        return True
+    return asks_for_nodes_programs(record.needs, submitter)
 
 
 def _are_own(inodes: set[int], parent: int | None) -> bool:

@@ -32,7 +32,7 @@ from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of, void_by_p
 from node.runs.left_on_node import LeftOnNode
 from node.runs.lent_inputs import LentInputs
 from node.runs.live_files import LiveFiles, OutsidePart
-from node.runs.questions import Questions
+from node.runs.questions import FILTER, Questions
 from node.runs.sealing import sealing_for
 from node.runs.view_session import ViewReport, ViewSession
 from node.view.directory_index import Scope
@@ -63,12 +63,7 @@ BATCH_GROWTH = 8  # A batch that was used up lets the next be this many times as
 LENT_FROM = 200
 
 # The code that a task's parent process needs to mount the view, and to reset it.
-SOURCES = program.modules_of(
-    "node/kernel/namespaces.py",
-    "node/kernel/rename_filter.py",
-    "node/kernel/process_memory.py",
-    "node/kernel/question_filter.py",
-)
+SOURCES = [*program.modules_of("node/kernel/namespaces.py"), *FILTER]
 UNDOING = program.source_of("node/view/writes/undoing.py")
 
 
@@ -132,7 +127,7 @@ class ViewWay:
         self._questions = Questions(
             directory.files.loop, session.job, self._record, self._way, self._recorder
         )
-        view = self._entry(plan, self._lent)._replace(on_question=self._questions.take)
+        view = self._entry(plan, self._lent)
         if "sealed" in session.grant:
             sealing = await directory.slot.thread.submit(
                 sealing_for,
@@ -142,7 +137,7 @@ class ViewWay:
                 "TMPDIR" not in task.variables,
             )
             view = view._replace(sealing=sealing)
-        return self._in_view(task, view)
+        return self._in_view(task, view)._replace(on_question=self._questions.take)
 
     async def _check_lent(self, lent: LentInputs, shown: str) -> None:
         """Check the lent inputs before the first run, and void it if one changed."""

@@ -21,6 +21,7 @@ APPARMOR = "AppArmor restricts user namespaces"
 NO_OVERLAY = "it was started on an unsuitable file system"
 NO_LISTENER = "it may not create a seccomp listener"
 NO_CTYPES = "its Python lacks ctypes"
+MAY_LACK_LISTENER = OLD_KERNEL, NO_LISTENER, NO_CTYPES  # for a copy's filter too
 
 
 def first_obstacle(is_on: bool) -> str:

@@ -47,6 +47,7 @@ HOLDERS_MAX = 20_000  # chunks whose recipients are remembered: 2.5 GB of files
 TURNS_MAX = 16  # of the recipients that are next to pass a chunk on
 IDLE_S = 30.0  # after the last request, all of that is forgotten
 COMING_S, LOOK_S = 2.0, 0.01  # a chunk may still be on its way to its first recipient
+ASKED_BY_COPIES = "take", "locks", "server"
 HOME = ""  # in place of a node's id: the caller's own node asks
 # A worker stores its own share of an answer only with the rest. So a request claims all
 # of its chunks in one step: two that took turns would wait for each other.
@@ -270,7 +271,7 @@ class FileService:
             request = mapping(json.loads(data))
         except RecursionError:
             raise ValueError("that is not a request") from None
-        if not self._serves_views and request["ask"] not in ("take", "locks"):
+        if not self._serves_views and request["ask"] not in ASKED_BY_COPIES:
             raise ValueError("this node serves no views")
         size, digest = sequence(request["index"])
         points = [disk.point for disk in parse_disks(request.get("disks", ()))]

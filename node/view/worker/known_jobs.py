@@ -53,6 +53,7 @@ class KnownJob:
         # By lent input: a stored file and an offset, or a digest and AT_CALLER.
         self.stored: dict[str, tuple[str, int]] = {}
         self.is_outdated = False  # Its next run needs a view that has cached nothing.
+        self.runs_set_id = False  # So its copies get no filter; see copy_filter.py.
         self.hides_inputs = False  # Its view does not show all that was sent.
         # What a server has been told of `stored`, by its pid and the mirror's path.
         self.told: dict[tuple[int, str], dict[str, tuple[str, int]]] = {}

@@ -50,11 +50,12 @@ def test_a_view_hears_of_every_rename(number_of, architecture):
 
 @pytest.mark.parametrize("architecture", rename_filter.CALLS, ids=hex)
 def test_a_view_asks_about_the_right_calls(number_of, architecture):
-    theirs = {name: number_of(architecture, name) for name in question_filter.NAMES}
+    theirs = {name: number_of(architecture, name) for name in question_filter.NUMBERS}
     theirs["fcntl"] = number_of(architecture, "fcntl64") or theirs["fcntl"]
     if architecture == I386:  # libseccomp gives the way through socketcall.
         theirs.update(connect=362, sendto=369)
-    assert question_filter.NUMBERS[architecture] == tuple(filter(None, theirs.values()))
+    column = question_filter.ARCHITECTURES.index(architecture)
+    assert {n: each[column] for n, each in question_filter.NUMBERS.items()} == theirs
 
 
 def test_a_view_knows_the_number_of_seccomp(number_of):

@@ -82,7 +82,7 @@ def finish(caller, task):
 # --- servers --------------------------------------------------------------------------
 
 
-@in_ways(Way.FULL)
+@in_ways(Way.FULL, Way.PLAIN)
 @pytest.mark.parametrize(
     "family, kind, address",
     [
@@ -126,7 +126,7 @@ def test_among_short_tasks_only_the_one_that_connects_is_void(caller):
         assert (finish(caller, "job").split(), len(clients)) == (expected, 1)
 
 
-@in_ways(Way.FULL)
+@in_ways(Way.FULL, Way.PLAIN)
 def test_its_own_listeners_its_node_and_a_closed_port_do_not_move_a_task(caller):
     (caller.folder / "own.py").write_text(OWN_SERVERS)
     nested = "source leoronic_utilities && leoronic_nodes >/dev/null"
@@ -145,14 +145,15 @@ def test_a_run_that_has_used_a_server_is_not_repeated(caller):
 
 
 @in_ways(Way.PLAIN)
-def test_with_any_programs_a_spelled_out_server_keeps_the_job_at_home(caller):
-    caller.expect_ways(caller.way, Way.LOCAL)
+def test_a_spelled_out_server_keeps_only_an_unobserved_copy_at_home(caller):
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))
         address = "localhost:%d" % server.getsockname()[1]
-        assert caller.check(f"leoronic_map echo http://{address}/{{}} -- 1")  # closed
+        line = f"'echo http://{address}/a || passwd'"
+        assert caller.check(f"leoronic_run {line}")  # The port is closed.
         server.listen()
-        _, task, err = caller.sh(f"leoronic_add echo http://{address}/a")
+        assert caller.check(f"leoronic_run echo http://{address}/a")
+        _, task, err = caller.sh(f"leoronic_add {line}")
     assert f"only this machine runs the job, since it uses {address}" in err
     caller.check(f"leoronic_undrain; leoronic_wait {task}")
 
