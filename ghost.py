@@ -25,6 +25,7 @@ from node import become
 if __name__ == "__main__":
     become("ghost")
 
+from functools import partial
 from typing import Mapping, Sequence
 
 import net
@@ -48,6 +49,7 @@ from node.terminal import SPELLING, proclaim, show
 from node.transfer.cleaning import serve_sweeps
 from node.transfer.downloads import Download
 from node.transfer.serving import RELAY
+from records.ended import Ended
 from records.record import Record
 from records.units import format_size
 from roles import getting_cookie
@@ -281,6 +283,14 @@ class Ghost(Machine[ghostcore.GhostCore]):
         if not self.core.untold:
             self._printed.clear()
         self._printed.update(outputs)
+
+    def on_run_ended(self, ended: Ended, small: dict[str, bytes]) -> None:
+        """After a run at home, start the archive: no comrade gets its outputs."""
+        record = self.core.queue.records.get(self.core.executor.mine[ended.run])
+        if record and record.needs.is_from(self.core.me.lasting_id):
+            if not self.store.archive.size:
+                self.store.disk.do(partial(self.store.archive.put, []))
+        super().on_run_ended(ended, small)
 
     def unsent(self) -> Mapping[str, bytes]:
         """Return the contents that `keep_unsent` has kept, by digest."""

@@ -35,7 +35,7 @@ from conditions import Condition
 from records.ended import CauseKind, was_returned
 from records.keys import LASTING
 from records.noted_disks import Disks
-from records.record import SMALL_BYTES, UNFINISHED, Phase, Record, Run, State
+from records.record import UNFINISHED, Phase, Record, Run, State
 
 __all__ = ["Attachment", "GhostCore"]
 
@@ -154,7 +154,7 @@ class GhostCore(Node):
         if kind == "RECORDS":
             for key in self.replicas.boxes[peer].flying[parse_number(fields)]:
                 for run in self._ends(self.queue.records[key]):
-                    small = [d for size, d in run.outputs if size <= SMALL_BYTES]
+                    small = [output.digest for output in run.spread_outputs]
                     if small:
                         self.emit(Push(peer, small))
         super().send(peer, kind, fields)

@@ -231,12 +231,16 @@ class Needs(NamedTuple):
         sizes = [file.size for file in self.files if file.name not in PROFILE_NAMES]
         return self.storage + sum(sizes) + self.data.unlisted_bytes
 
+    def is_from(self, lasting_id: str) -> bool:
+        """Return whether a node is the task's submitter."""
+        return self.submitter is not None and self.submitter.node == lasting_id
+
     def disk_on(self, lasting_id: str, has_view: bool) -> int:
         """Return `disk` without the inputs that need no room on a node."""
         data = self.data
         if not any(data):
             return self.disk
-        is_at_home = self.submitter and self.submitter.node == lasting_id
+        is_at_home = self.is_from(lasting_id)
         if not has_view:
             piece = self.piece
             return self.disk - (piece.size if piece and is_at_home else 0)

@@ -29,9 +29,12 @@ def serve_pieces(streams: Streams, store: Store) -> None:
         if not DIGEST.fullmatch(digest):
             raise ValueError("that is not a digest")
         try:
-            return await piece_of(store.contents.path(digest), offset, store.disk)
+            answer = await piece_of(store.contents.path(digest), offset, store.disk)
         except FileNotFoundError:
             return {"is_missing": True}
+        if answer["body"] and offset + len(answer["body"]) == answer["size"]:
+            store.contents.use.on_served([digest])
+        return answer
 
     streams.handlers[Service.PIECE] = piece
 

@@ -42,15 +42,22 @@ class ResultLocator:
             raise OSError("the task has been forgotten")
         earlier = self._core.handed_on(heir)
         due = self._core.deliveries.due_among(earlier.keys)
-        question = due, heir.home, heir.added
+        workers = self._core.scheduler.by_lasting_id
+        homes = {home: workers[home].node_id for home in earlier.homes & workers.keys()}
+        question = due, heir.home, heir.added, homes
         answered, locations = self._answers.get(earlier, (None, ()))
         if question != answered:
-            locations = [_locate(one, heir, one.key in due) for one in earlier.results]
+            locations = [
+                _locate(one, heir, one.key in due, homes.get(one.stays_at, one.worker))
+                for one in earlier.results
+            ]
             self._answers[earlier] = question, locations
         return locations
 
 
-def _locate(result: InheritedResult, heir: Record, is_due: bool) -> ResultLocation:
+def _locate(
+    result: InheritedResult, heir: Record, is_due: bool, holder: str
+) -> ResultLocation:
     earlier_within = _subdirectory(result.home, heir.home)
     later_within = _subdirectory(heir.home, result.home)
     newer_from_ns = newer_until_ns = 0
@@ -63,7 +70,7 @@ def _locate(result: InheritedResult, heir: Record, is_due: bool) -> ResultLocati
     return ResultLocation(
         key=result.key,
         run=result.run_key,
-        worker=result.worker,
+        worker=holder,
         size=size,
         digest=digest,
         newer_from_ns=newer_from_ns,

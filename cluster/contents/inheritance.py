@@ -45,7 +45,7 @@ class InheritedResult(NamedTuple):
     ended: float | None
     is_untrusted: bool
     may_write_outside: bool
-    is_at_home: bool  # see Run
+    stays_at: str  # the lasting id of its node, if `Run.is_at_home`
 
 
 def parents_of(record: Record) -> Parents:
@@ -96,7 +96,8 @@ class Inheritance:
                 path = path.rpartition("/")[0]
         self._paths = sorted(self._below)
         self._makers: dict[str, str] = {}
-        at_home = [result for result in results if result.is_at_home]
+        at_home = [result for result in results if result.stays_at]
+        self.homes = {result.stays_at for result in at_home}
         # The contents that leave their node only for a run.
         self.staying = {file.digest for result in at_home for file in result.large}
         self.staying.update(result.left.digest for result in at_home)
@@ -277,6 +278,7 @@ def _result_of(record: Record) -> InheritedResult | None:
     if not run_key or not left.digest:
         return None
     run = record.runs[run_key]
+    submitter = record.needs.submitter
     return InheritedResult(
         root=record.root,
         key=record.key,
@@ -290,5 +292,5 @@ def _result_of(record: Record) -> InheritedResult | None:
         ended=run.detail.get("end"),
         is_untrusted=run.is_untrusted,
         may_write_outside=may_write_outside(run),
-        is_at_home=run.is_at_home,
+        stays_at=submitter.node if submitter and run.is_at_home else "",
     )

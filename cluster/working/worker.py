@@ -559,8 +559,7 @@ class RunKeeper:
         detail: dict[str, object] = {
             k: v for k, v in fields if v is not None and k not in UNRECORDED
         }
-        submitter = record.needs.submitter if record else None
-        if submitter and submitter.node == self.offer["lasting_id"]:
+        if record and record.needs.is_from(self.offer["lasting_id"]):
             detail["home"] = True
         return detail
 

@@ -85,8 +85,9 @@ async def _has_left_files(call: Call, record: Record) -> bool:
     ):
         return True
     size, digest = record.result_manifest()
-    if not digest:
-        return False
+    run = record.runs[record.telling_run() or ""]
+    if run.is_at_home or not digest:  # Its manifest must not be copied here (D26).
+        return run.is_direct or bool(digest)
     source = await call.role.files.find(digest, size, "")
     if source is None:
         return True

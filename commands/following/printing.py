@@ -465,15 +465,23 @@ async def read_piece(
     content = run.detail.get("err") if which == "err" else run.detail.get("out")
     if content is None:
         return b"", 0 if run.phase in (Phase.GRANTED, Phase.ENDED) else UNKNOWN_SIZE
+    if offset >= content.size:
+        return b"", content.size
+    return await _read_ended(call, record, run, which, content, offset), content.size
+
+
+async def _read_ended(
+    call: Call, record: Record, run: Run, which: str, content: Content, offset: int
+) -> bytes:
+    """Return a piece of a finished run's output. Raises OutputUnavailable."""
+    role = call.role
     size, digest = content
-    if offset >= size:
-        return b"", size
-    worker = current_writer(call.core, run)
-    piece = await _read_stored(
-        call, Content(size, digest), worker or run.worker, offset
-    )
-    if piece is not None:
-        return piece, size
+    is_passing = call.is_passed_through(record, run)
+    worker = call.ghost if is_passing else current_writer(call.core, run)
+    if size <= SMALL_BYTES or not is_passing:
+        piece = await _read_stored(call, content, worker or run.worker, offset)
+        if piece is not None:
+            return piece
     if record.key not in call.core.queue.records:
         raise OutputUnavailable(record, which, gaps.REMOVED)
     ask = {"digest": digest, "offset": offset}
@@ -481,7 +489,7 @@ async def read_piece(
         await role.streams.ask(worker, Service.PIECE, ANSWER_S, **ask) if worker else {}
     )
     if "body" in answer:
-        return answer["body"], size
+        return bytes(answer["body"])
     away = gaps.out_of_reach(run.detail.get("node", "its node"))
     raise OutputUnavailable(record, which, gaps.DROPPED if answer else away)
 

@@ -3,7 +3,7 @@
 While a `UnreadOutputs` lasts, this comrade keeps what its tasks have printed. Small
 outputs come to every comrade by themselves. A large one is only on the node that ran
 its task, which may leave or run out of space, so it is copied here as soon as that task
-has finished, if there is room.
+has finished, if there is room. That of a run at home on a ghost stays there (D26).
 """
 
 from __future__ import annotations
@@ -101,8 +101,9 @@ class UnreadOutputs:
     def _on_finished(self, record: Record, outputs: Sequence[Content]) -> None:
         for content in outputs:
             if content.size > SMALL_BYTES:
-                worker = record.runs[record.telling_run() or ""].worker
-                self._due.append(_Due(record.key, content, worker))
+                run = record.runs[record.telling_run() or ""]
+                if not self._call.is_passed_through(record, run):
+                    self._due.append(_Due(record.key, content, run.worker))
         if self._due and not self._is_copying:
             spawn(self._copy_all())
 

@@ -8,6 +8,7 @@ from typing import Iterable, Mapping, Sequence
 from commands.inputs.input_request import ChosenInputs
 from commands.port import remote_work
 from commands.port.call import Call
+from commands.port.remote_work import Json, WorkSite
 from node.contents.content_store import ContentStore
 from node.contents.manifest import DIGEST, BadManifest, Kind, is_manifest, read_files
 from node.contents.references import ManifestOutline
@@ -16,7 +17,7 @@ from node.workspace.snapshot import layers_of
 from records.compat import NamedTuple
 from records.digests import is_in_place, unsalted
 from records.needs import Layer
-from records.record import Record
+from records.record import SMALL_BYTES, Record
 
 ABSENT = ""  # the version of a path that does not exist
 UNKNOWN = "?"  # that of a file before a direct run
@@ -80,11 +81,8 @@ class History:
             sources = ((d, small.get(d) or _local(store.contents, d)) for d in digests)
             return {digest: _load(source) for digest, source in sources}
 
-        for digest, (versions, bases) in (await self._call.in_thread(load)).items():
-            if versions is not None:
-                self._results[digest] = versions
-            if bases:
-                self._bases[digest] = bases
+        for digest, found in (await self._call.in_thread(load)).items():
+            self._note_result(digest, *found)
 
     async def results(self, record: Record) -> Versions | None:
         """Return what a task produced, or None if that is no longer stored."""
@@ -93,8 +91,21 @@ class History:
         size, digest = record.result_manifest()
         if not digest or digest in self._results:
             return self._results.get(digest, {})
-        worker = record.runs[record.telling_run() or ""].worker
-        return await self._read(digest, size, worker, is_file=False)
+        call = self._call
+        run = record.runs[record.telling_run() or ""]
+        if size > SMALL_BYTES and call.is_passed_through(record, run):
+            found = await remote_work.run_on(call, call.ghost, stored_versions, digest)
+            self._note_result(digest, *found)
+            return self._results.get(digest)
+        return await self._read(digest, size, run.worker, is_file=False)
+
+    def _note_result(
+        self, digest: str, versions: Versions | None, bases: Versions
+    ) -> None:
+        if versions is not None:
+            self._results[digest] = versions
+        if bases:
+            self._bases[digest] = bases
 
     async def replaced(self, record: Record) -> Versions:
         """Return those results of a task that took the place of a file it was given."""
@@ -244,6 +255,11 @@ class History:
             if bases and not is_file:
                 self._bases[digest] = bases
         return known.get(digest)
+
+
+def stored_versions(site: WorkSite, digest: Json) -> Json:
+    """A remote function: return the versions in a manifest that stays there (D26)."""
+    return _load(_local(site.contents, digest))
 
 
 def _local(contents: ContentStore, digest: str) -> str | ManifestOutline | None:

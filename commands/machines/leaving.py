@@ -105,7 +105,9 @@ async def _copy(call: Call, node: str) -> None:
         ):
             continue
         found = await role.files.find(digest, size, node, is_input)
-        if is_input:
+        if isinstance(found, bytes):
+            role.store.keep_output(found)
+        elif is_input:
             role.store.contents.use.release([digest])
         if found is None and (is_input or size > SMALL_BYTES):
             place = {"digest": digest, "offset": size}

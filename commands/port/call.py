@@ -32,6 +32,7 @@ from node.terminal import printable
 if TYPE_CHECKING:
     from cluster.core import Core
     from cluster.effects import Acked
+    from records.record import Record, Run
 
 ANY_NUMBER = 1 << 62  # of arguments, for `Call.parse`
 TURN_S = 0.02  # how long a verb may keep the event loop
@@ -275,6 +276,14 @@ class Call:
         members = self.core.members
         node_id = self.ghost or self.core.me.node_id
         return f"{members.facts_of(node_id)['user']}@{members.shown_name(node_id)}"
+
+    def is_passed_through(self, record: Record, run: Run) -> bool:
+        """Return whether a run's outputs are on the caller's ghost, and stay there.
+
+        This node may then read them, but must not store them (D26).
+        """
+        caller = self.core.scheduler.caller_of(record)
+        return run.is_at_home and caller is not None and caller.node_id == self.ghost
 
     @property
     def unwaited(self) -> set[str]:

@@ -91,8 +91,11 @@ async def images(call: Call, name: str, most: str = "6") -> object:
         size, digest = record.result_manifest()
         if not digest or size > IMAGE_BYTES_MAX:
             continue
-        worker = record.runs[record.telling_run() or ""].worker
-        manifest = await call.role.files.find(digest, size, worker)
+        run = record.runs[record.telling_run() or ""]
+        if call.is_passed_through(record, run):
+            manifest: Source | None = await call.role.files.read(digest, call.ghost)
+        else:
+            manifest = await call.role.files.find(digest, size, run.worker)
         if manifest is not None:
             path = await call.role.store.disk.submit(_first_image, manifest)
             if path:

@@ -149,9 +149,9 @@ class Deliveries:
                 await self._loop.sleep(PAUSE_S)
             size, digest = request.manifest
             small = None
-            if size <= SMALL_OUTPUT_BYTES:  # Every comrade keeps those, and no ghost.
+            if size <= SMALL_OUTPUT_BYTES:
                 small = await self._transfers.find(digest, size, request.holders[0])
-                if small is None:
+                if small is None and node == self._node:  # A ghost may just be away.
                     continue
             outcome = await self.attempt(node, request, small)
             if outcome.status is not DeliveryStatus.LOST or outcome.text:

@@ -29,6 +29,7 @@ from node.errors import Quit
 from node.futures import Event, LoopFuture
 from node.loop import Loop, clock
 from node.state import database, state_directory, writer
+from node.state.archive import Archive
 from node.state.state_directory import InUse as InUse
 from node.state.writer import Change, DatabaseWriter, OnWritten
 from node.store import migrations
@@ -285,8 +286,13 @@ class Store:
 
     def _find_all(self, digests: Sequence[str]) -> dict[str, bytes]:
         found = self._journal.find_outputs(digests)
-        older = self._outputs.archive.find([d for d in digests if d not in found])
+        older = self.archive.find([d for d in digests if d not in found])
         return {**found, **older}
+
+    @property
+    def archive(self) -> Archive:
+        """The older small outputs."""
+        return self._outputs.archive
 
     def check_room(self) -> None:
         """In a thread: raise OSError if another task could displace unread outputs."""
@@ -294,7 +300,7 @@ class Store:
 
     async def sweep_archive(self) -> float:
         """Remove the archived outputs that no record names; return the time to look."""
-        archive = self._outputs.archive
+        archive = self.archive
         contents = self.contents
         began = clock()
         if not archive.size or await self.disk.submit(contents.is_frozen):

@@ -1,8 +1,9 @@
 """How long a node keeps what tasks printed, and what happens when its disk fills up.
 
-A small output begins in the queue's database. A comrade later moves it to the archive,
-and a ghost, whose clairvoyant has a copy, drops it. A large one is a content. An output
-is *unread* while a command at this comrade has yet to print it (awaited_outputs.py).
+A small output begins in the queue's database, and later moves to the archive. A ghost
+drops it instead, since its clairvoyant has a copy, until it has run a task of its own
+user (D26). A large output is a content. An output is *unread* while a command at this
+comrade has yet to print it (awaited_outputs.py).
 
 As the free space shrinks, this happens in turn:
 
@@ -83,7 +84,7 @@ class Outputs:
     def _archive(self, surplus: Surplus) -> bool:
         """In a thread: take outputs from the journal, if room can be made for them."""
         contents = self._contents
-        if contents.use.is_ghosts:
+        if contents.use.is_ghosts and not self.archive.size:
             return True
         size = sum(len(data) for _, data in surplus.rows)
         try:

@@ -138,7 +138,7 @@ def serve_sweeps(loop: Loop, streams: Streams, store: Store) -> None:
 
     async def idle(stream: Stream) -> Fields:
         names = list(await loop.in_thread(variables.idle))
-        known = contents.known()
+        known = contents.known() | await loop.in_thread(store.archive.digests)
         unneeded = known - contents.use.needed(known)
         needed = known - unneeded
         return {
@@ -149,8 +149,9 @@ def serve_sweeps(loop: Loop, streams: Streams, store: Store) -> None:
         }
 
     async def discard(stream: Stream, digests: list[str], at: float) -> Fields:
-        unneeded = contents.known().intersection(digests) - contents.use.needed(digests)
-        await loop.in_thread(contents.drop, unneeded, at)
+        unneeded = set(digests) - contents.use.needed(digests)
+        await loop.in_thread(contents.drop, unneeded & contents.known(), at)
+        await loop.in_thread(store.archive.remove, unneeded)
         await loop.in_thread(variables.drop, digests)
         return {"ok": True}
 

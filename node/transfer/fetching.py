@@ -3,7 +3,8 @@
     fetch     one attempt from one node, at once: the core's placement decides
     want      from any node that has it, in its turn; an input is tried until it arrives
     abandon   stops either
-    find      for a user or a delivery, who waits for the outcome
+    find      for a user or a delivery, who waits for the outcome. It stores no small
+              output, since that may only be passing through to a ghost (D26)
 
 Requests for the same file share one download, and bytes are stored only if they match
 their digest. Small contents travel in batches, so that a thousand outputs do not cost a
@@ -251,9 +252,7 @@ class Transfers:
         wanted = Wanted(digest, size, node, is_file or size > SMALL_OUTPUT_BYTES)
         if not wanted.is_file:
             found = await self._store.output(digest)
-            if found is None and not await self._get_small([wanted]):
-                found = await self._store.output(digest)
-            return found
+            return await self._read_small(wanted) if found is None else found
         contents = self._store.contents
         contents.use.mark_used(digest, is_fresh=is_file)
         if digest not in contents.held and contents.originals.has(digest):
@@ -261,6 +260,14 @@ class Transfers:
                 await self._loop.in_thread(contents.restore, digest)
         if await self._get_large(wanted, is_awaited=True):
             return contents.path(digest)
+        return None
+
+    async def read(self, digest: str, node: str) -> bytes | None:
+        """Return a content of moderate size from one node, without storing it."""
+        args = {"digest": digest, "is_file": False}
+        stream = self._streams.open(node, Service.CONTENT, STALL_S, **args)
+        with suppress(OSError):
+            return await stream.read_all()
         return None
 
     def _sources(self, wanted: Wanted) -> list[str]:
@@ -365,8 +372,7 @@ class Transfers:
         if not missing:
             return missing
         for source in self._sources(missing[0]):
-            digests = [wanted.digest for wanted in missing]
-            found = _split(digests, await self._ask_for_small(source, digests))
+            found = await self._ask_for_small(source, [w.digest for w in missing])
             try:
                 await self._keep_small(missing, found)
             except OSError as problem:
@@ -377,13 +383,21 @@ class Transfers:
                 break
         return missing
 
-    async def _ask_for_small(self, source: str, digests: list[str]) -> Fields:
+    async def _read_small(self, wanted: Wanted) -> bytes | None:
+        for source in self._sources(wanted):
+            found = await self._ask_for_small(source, [wanted.digest])
+            if found:
+                return found[wanted.digest]
+        return None
+
+    async def _ask_for_small(self, source: str, digests: list[str]) -> dict[str, bytes]:
         args = {"digests": digests, "is_packed": True}
         stream = self._streams.open(source, Service.SMALL, STALL_S, **args)
         try:
-            return wire.decode(expand_all(await stream.read_all(), ANSWER_BYTES))
+            answer = wire.decode(expand_all(await stream.read_all(), ANSWER_BYTES))
         except (OSError, wire.Closed):
             return {}
+        return _split(digests, answer)
 
     async def _not_here(self, batch: Sequence[Wanted]) -> list[Wanted]:
         outputs = await self._store.outputs([w.digest for w in batch if not w.is_file])

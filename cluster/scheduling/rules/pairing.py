@@ -125,8 +125,7 @@ class Pairing:
     @property
     def is_at_home(self) -> bool:
         """Whether the worker is the node that added the task."""
-        submitter = self.needs.submitter
-        return submitter is not None and submitter.node == self.worker.lasting_id
+        return self.needs.is_from(self.worker.lasting_id)
 
     @property
     def disk(self) -> int:
