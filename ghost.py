@@ -125,6 +125,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
         former = store.meta.get("writers", "").split()[-FORMER_MAX:]
         me = self.identity(writer, writer)._replace(lasting_id=self.lasting_id(writer))
         core = ghostcore.GhostCore(me, self.choice)
+        core.on_own_task = self._release_inputs
         store.follow(core, is_ghost=True)
         core.load(store.load(), former)
         store.remember(
@@ -137,6 +138,10 @@ class Ghost(Machine[ghostcore.GhostCore]):
         kept = {digest: store.find(digest) for run in runs for _, digest in run.outputs}
         self._printed = {d: data for d, data in kept.items() if data}
         return core
+
+    def _release_inputs(self, record: Record) -> None:
+        """From now on, the core says for how long the store needs them."""
+        self.store.contents.use.release(f.digest for f in record.needs.stored_files)
 
     def _expects_more(self, record: Record) -> bool:
         return bool(record.label) or self.core.are_tasks_waiting

@@ -490,7 +490,8 @@ class Core(Node):
         """
         adding = AddProgress()
         files = {f for task in tasks if not task.needs.keeper for f in task.needs.files}
-        for file in {f for task in tasks if not task.origin for f in task.needs.files}:
+        own = (t for t in tasks if t.needs.keeper in ("", self.me.node_id))
+        for file in {f for task in own if not task.origin for f in task.needs.files}:
             if not is_in_place(file.digest):  # That may be on a ghost's machine.
                 self.local_contents.on_stored(file.digest, file.size)
 
@@ -578,8 +579,9 @@ class Core(Node):
 
     def missing_files(self, record: Record) -> list[File]:
         """Return a task's inputs that neither this node nor a known holder has."""
-        if record.state in UNFINISHED and record.needs.keeper in self.members.links:
-            return []
+        if record.needs.keeper and record.state in UNFINISHED:
+            if self.scheduler.caller_of(record):
+                return []
         files = dict.fromkeys([*record.needs.files, *self.inputs.large_of(record)])
         elsewhere = (
             file for file in files if file.digest not in self.local_contents.files

@@ -1,8 +1,8 @@
 """The core of a ghost: a worker without a queue, which works through one comrade.
 
 Pure (D6); base.py explains how a role drives it. A ghost keeps only the records of the
-tasks that it runs or ran. It uses a comrade's parts: RunKeeper for its runs, and
-Replication with its *clairvoyant* as the only peer.
+tasks that it runs or ran, and of its own user's `run`. It uses a comrade's parts:
+RunKeeper for its runs, and Replication with its *clairvoyant* as the only peer.
 
 On a new link the ghost sends its records first and OFFER after them, so its clairvoyant
 knows what runs here before it announces this ghost. The end of a run stays on this disk
@@ -15,7 +15,7 @@ D12  A clairvoyant that is silent for SILENT_S is left for the next one.
 
 from __future__ import annotations
 
-from typing import Iterable, Mapping, Sequence
+from typing import Callable, Iterable, Mapping, Sequence
 
 from cluster.attachment import Attachment
 from cluster.base import Node
@@ -58,6 +58,8 @@ class GhostCore(Node):
         # Tasks whose ends no comrade has confirmed -> when to ask; NEVER: it has asked.
         self.untold: dict[str, float] = {}
         self.former: list[str] = []  # the writers of its earlier processes
+        # Called with a new task whose inputs only this ghost has.
+        self.on_own_task: Callable[[Record], None] = lambda record: None
         self._session = 0
         self._wanted: Sequence[Condition] | None = None  # None: no task waits
         self._requirements: Sequence[str] = ()
@@ -128,6 +130,8 @@ class GhostCore(Node):
     def _on_change(self, record: Record, old: State | None, new: State | None) -> None:
         self.executor.changed.add(record.key)
         self.replicas.on_change(record, is_gone=new is None)
+        if old is None and record.needs.keeper == self.me.node_id:
+            self.on_own_task(record)
         if new is not None and self._ends(record):
             self.untold[record.key] = 0.0
         elif new is not None:
@@ -200,8 +204,7 @@ class GhostCore(Node):
         needed: set[str] = set()
         for record in self.queue.records.values():
             if record.state in UNFINISHED:
-                files = *record.needs.files, record.needs.nearby
-                needed.update(file.digest for file in files if file)
+                needed.update(file.digest for file in record.needs.stored_files)
             for run in self._ends(record):
                 if record.key in self.untold:
                     needed.update(content.digest for content in run.outputs)

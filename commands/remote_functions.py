@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 def install(role: Role) -> None:
     """Let other nodes run remote functions here. On the wire, `job` is their name."""
 
+    role.streams.handlers[Service.KEEP] = partial(_serve_keep, role)
     role.streams.handlers[Service.KEPT] = partial(_serve_kept, role)
     role.streams.handlers[Service.INPUTS] = partial(_serve, role)
     role.streams.handlers[Service.LONG_INPUTS] = partial(_serve_long, role)
@@ -82,6 +83,12 @@ async def _serve_long(role: Role, stream: Stream, job: str) -> None:
     function = {each.__name__: each for each in generators}[job]
     lines = remote_work.perform_long(function, role, await stream.read_all())
     await role.loop.in_thread(stream.send, lines)
+
+
+async def _serve_keep(role: Role, stream: Stream) -> Fields:
+    from node.transfer import piped_contents
+
+    return await piped_contents.serve(role.streams, role.store.contents, stream)
 
 
 async def _serve_kept(

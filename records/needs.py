@@ -166,8 +166,8 @@ class Needs(NamedTuple):
     is_nested: bool = False
     # The caller's standard input was not sent, so the task fails if it reads its own.
     lacks_input: bool = False
-    # If the task ends with its caller: the id of the comrade that has added it. Only a
-    # node that runs the task copies its inputs from there (D26).
+    # If the task ends with its caller: the id that the caller's node had at the add.
+    # Only a node that runs the task copies its inputs from there (D26).
     keeper: str = ""
     # The manifest of the small files that the task does not name. It stays on the
     # caller's node, unless a plain workspace fetches it (D26).
@@ -179,6 +179,11 @@ class Needs(NamedTuple):
         return self._replace(
             files=(), workspace=None, typed="", targets=(), data=NO_NEEDS.data
         )
+
+    @property
+    def stored_files(self) -> tuple[File, ...]:
+        """All that its add has stored."""
+        return (*self.files, self.nearby) if self.nearby else self.files
 
     @property
     def has_workspace(self) -> bool:

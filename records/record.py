@@ -480,6 +480,10 @@ class Record:
         """Return the key of the first run in a run's range, or else its own."""
         return self.runs[run_key].detail.get("behind", run_key)
 
+    def caller_for(self, run_key: str) -> str:
+        """Return the id of its caller's node, which for a ghost changes at a start."""
+        return self.runs[run_key].detail.get("caller", self.home.node)
+
     def rivals(self, run_key: str) -> list[Run]:
         """Return the second copies of a run, or the original of a second copy."""
         original = self.runs[run_key].original

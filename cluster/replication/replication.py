@@ -15,8 +15,8 @@ side sends its 256 branch hashes, receives the leaves of those that differ (Merk
 1987), and sends its records in those leaves. The cost follows the difference. A
 comrade that is catching up does not compare, or all others would send it the same.
 
-A ghost is a peer that lacks only the tasks that it runs. It uses this class too, with
-its clairvoyant as the only peer.
+A ghost is a peer that lacks only the tasks that it runs, or whose `keeper` it is. It
+uses this class too, with its clairvoyant as the only peer.
 
 D1   The small outputs of a run that has ended here precede its end on each link.
      Otherwise a power cut would leave a finished task whose output no node has. Those
@@ -143,9 +143,10 @@ class Replication:
             self._alone_since = self._owner.now
 
     def _recipients(self, record: Record) -> list[Outbox]:
-        """Return the boxes of all comrades, and of the ghosts that run a task."""
-        workers = {"", *(run.worker for run in record.runs.values())}
-        return [box for box in self.boxes.values() if box.ghost in workers]
+        """Return the boxes of all comrades, and of the ghosts that have its inputs."""
+        workers = (run.worker for run in record.runs.values())
+        ghosts = {"", record.common_needs.keeper, *workers}
+        return [box for box in self.boxes.values() if box.ghost in ghosts]
 
     def on_change(self, record: Record, is_gone: bool) -> None:
         """Queue a changed record for the disk and for the peers."""

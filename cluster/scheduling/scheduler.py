@@ -590,11 +590,13 @@ class Scheduler(Backlog):
         way = Pairing(self, worker, record, now).choice.way
         if way is Way.DIRECT:
             return {"way": way.value}
-        if not worker.is_trusted or record.needs.file(DIRECTORY_NAME) is None:
+        if not worker.is_trusted:
             return {}
         caller = self.caller_of(record)
-        trace = self.trace_of(record)
         terms: dict[str, object] = {} if caller is None else {"caller": caller.node_id}
+        if record.needs.file(DIRECTORY_NAME) is None:
+            return terms
+        trace = self.trace_of(record)
         if way is not Way.PLAIN:
             terms["way"] = way.value
             if trace is not None:

@@ -275,7 +275,8 @@ class RunKeeper:
             lacked = [f for f in lacked if f.digest not in record.needs.data.divisible]
         if not node_properties.is_trusted(self.offer):  # It gets no variables.
             lacked = [file for file in lacked if file.name != VARIABLES_NAME]
-        if lacked and not why and self._await_files(lacked, record.needs.keeper):
+        source = record.needs.keeper and record.caller_for(run_key)
+        if lacked and not why and self._await_files(lacked, source):
             why = NO_FILE
         if why:
             self._saved.pop(run_key, None)

@@ -131,7 +131,7 @@ class Guard:
         if len(self._records) > RECORDS_MAX:
             del self._records[next(iter(self._records))]
         self.has_worked = True
-        for file in filter(None, (*record.needs.files, record.needs.nearby)):
+        for file in record.needs.stored_files:
             if file.name == VARIABLES_NAME:  # A digest is enough to get at a content.
                 text = text.replace(file.digest, NO_DIGEST)
             else:

@@ -25,6 +25,7 @@ from node.errors import InputError
 from node.futures import NEVER, LoopFuture, from_callback, spawn
 from node.links.services import Service
 from node.running.environment import task_environ
+from node.transfer import piped_contents
 from records.compat import NamedTuple
 from records.digests import is_in_place
 from records.needs import File
@@ -257,6 +258,18 @@ class Replies:
     def _await_room(self, then: Callable[[None], object]) -> None:
         self._on_room = then
         self._go_on()
+
+
+async def store(call: Call, ghost: str, name: str, read: piped_contents.Read) -> File:
+    """Store all that `read` returns as an input, on a ghost or on this node ('')."""
+    role = call.role
+    try:
+        content = await piped_contents.store(
+            role.streams, role.store.contents, ghost, read
+        )
+    except OSError as error:
+        raise Refused(error.strerror or str(error), nothing_added=True) from None
+    return File(name, content.digest, content.size, 0o600)
 
 
 async def fetch(call: Call, node: str, files: Iterable[File]) -> None:

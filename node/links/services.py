@@ -43,6 +43,8 @@ class Service(str, Enum):
     CONTENT = "content", PilotAccess.SERVES | PilotAccess.OPENS
     # Send several small contents in one answer.
     SMALL = "small", PilotAccess.SERVES | PilotAccess.OPENS
+    # On a ghost: store an input of a command that was typed on its machine.
+    KEEP = "keep"
     # On a ghost: open a port, from which another ghost fetches a content directly.
     DIRECT_LINK = "detour"
     # On a comrade: fetch large outputs from a pilot, which will not keep them.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from contextlib import suppress
+from functools import partial
 from typing import Callable, Iterable, TypeVar
 
 import conditions
@@ -79,6 +80,7 @@ class RunDirectory:
         self._monitors_itself = submitter is not None and submitter.is_pool
         self._stands_in = way is Way.PLAIN and _stands_in(run.record.needs, self.files)
         self._name = run_name(run.key)
+        self._caller = partial(run.record.caller_for, run.key)
         self._way = way
         self._kind = self._inner = ""  # Only runs of one kind share a workspace.
         if way is not Way.PLAIN:
@@ -125,7 +127,7 @@ class RunDirectory:
             entry = Entry(
                 "the files nearby", Kind.FILE, size=file.size, digest=file.digest
             )
-            await self.slots.chains.large_file(entry, self.record.home.node)
+            await self.slots.chains.large_file(entry, self._caller())
         self._nearby = file.digest
 
     async def fill(
@@ -153,7 +155,7 @@ class RunDirectory:
                 link = origins.get(manifest.source)
                 if link or entry.digest not in self.files.contents.held:
                     self.fetched.append(entry.digest)
-                    node = link.worker if link else self.record.home.node
+                    node = link.worker if link else self._caller()
                     await self.slots.chains.large_file(entry, node)
             await thread.submit(build, layout)
         except RuntimeError:

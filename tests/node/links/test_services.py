@@ -14,7 +14,7 @@ SERVED_BY_PILOT = """content small live idle discard health usage memory transfe
     pause stop look_up""".split()
 OPENED_BY_PILOT = "content small surplus chain hand_over".split()
 CLOSED_TO_PILOT = """call chain_lost chunks collect cookie deliver detour ended inputs
-    long_inputs nodes piece receive release_calls unread update view""".split()
+    keep long_inputs nodes piece receive release_calls unread update view""".split()
 
 
 def opening(service, by, to):

@@ -122,7 +122,7 @@ def test_a_wanted_file_that_is_abandoned_is_not_asked_for_again(net):
     assert not a.files() and not net.timers
 
 
-def test_small_outputs_are_kept_in_the_database_and_large_ones_as_files(net):
+def test_find_stores_a_large_output_and_want_also_a_small_one(net):
     a, b, _ = net.nodes.values()
     data = os.urandom(SMALL_OUTPUT_BYTES), os.urandom(MIB)
     small, large = b.store.keep_output(data[0]), b.put(data[1])
@@ -130,6 +130,10 @@ def test_small_outputs_are_kept_in_the_database_and_large_ones_as_files(net):
         assert result_of(net, a.transfers.find(small, len(data[0]), "b")) == data[0]
         path = result_of(net, a.transfers.find(large, len(data[1]), "b"))
         assert Path(path).read_bytes() == data[1]
+        if not net.cut:
+            assert result_of(net, a.store.outputs([small])) == {}
+            a.transfers.want(small, len(data[0]), "b", is_file=False)
+            net.run()
         net.cut = ["ab"]  # The second time they are here.
     assert list(a.files()) == [large]
     assert result_of(net, a.transfers.find("0" * 64, 5, "b")) is None
