@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import closing
-from typing import Sequence
+from typing import Iterable
 
 from commands.inputs import choosing
 from commands.inputs.input_request import (
@@ -15,7 +15,7 @@ from commands.inputs.input_request import (
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.software.survey import Survey, parse_survey
-from node.workspace.snapshot import Inputs
+from records.needs import File
 
 
 class InputReading:
@@ -30,6 +30,7 @@ class InputReading:
         request: InputRequest,
         choose: remote_work.RemoteGenerator = choosing.choose_in_batches,
     ) -> None:
+        self.copies_here = True  # Otherwise the files stay on that node.
         self._call = call
         self._node = node
         self._replies = remote_work.Replies(call, node, choose, request)
@@ -44,14 +45,14 @@ class InputReading:
             times.remove(0)
         if survey.submitter.listed_us:
             times.append(survey.submitter.listed_us * 1000)
-        await remote_work.fetch(self._call, self._node, survey.files)
+        await self._fetch(survey.files)
         return survey
 
     async def begin(self) -> None:
         """Wait for a portion's choice of files, and until its first batch is here."""
         answer = await self._replies.next()
         self.reply = await self._call.in_thread(parse_reply, answer)
-        await self._fetch(self.reply.inputs)
+        await self._fetch(file for each in self.reply.inputs for file in each.files)
 
     async def advance(self) -> None:
         """Wait until more inputs are on this node, and append them to the reply's."""
@@ -60,12 +61,12 @@ class InputReading:
         # A ghost's take time to come.
         while self._replies.has_next and len(batch) < missing and not self._node:
             batch += parse_inputs(await self._replies.next())
-        await self._fetch(batch)
+        await self._fetch(file for each in batch for file in each.files)
         self.reply.inputs.extend(batch)
 
-    async def _fetch(self, batch: Sequence[Inputs]) -> None:
-        files = (file for each in batch for file in each.files)
-        await remote_work.fetch(self._call, self._node, files)
+    async def _fetch(self, files: Iterable[File]) -> None:
+        if self.copies_here:
+            await remote_work.fetch(self._call, self._node, files)
 
     def close(self) -> None:
         """Stop reading."""

@@ -301,6 +301,7 @@ async def build_prepared(
     request = prepared.request
     shell = request.shell
     reading = InputReading(call, call.ghost, request, choose)
+    reading.copies_here = not prepared.model.needs.keeper
     builder = Builder(call, prepared, reading)
     rest = None
     try:

@@ -64,7 +64,10 @@ async def prepare(call: Call, options: Options, values: Values) -> PreparedCall:
     needs = needs._replace(start=await options.start_time(call))
     await template_of(call, values, ())  # refuses a mistake
     _check_descriptors(values)
-    given = await _stdin(call, options, values.command)
+    if options.verb == "run" and not options.uses_nodes_as_they_are:
+        # It ends with its caller, so spare copies would be of no use.
+        needs = needs._replace(keeper=call.ghost or call.core.me.node_id)
+    given = await _stdin(call, options, values.command, needs)
     programs = await _programs(call, options)
     shell = await _shell(call, options, values.command, needs)
     request = (await _input_request(call, options, values, needs))._replace(
@@ -196,10 +199,12 @@ def _submitter_from_options(
     )
 
 
-async def _stdin(call: Call, options: Options, command: str) -> stdin.Stdin:
+async def _stdin(
+    call: Call, options: Options, command: str, needs: Needs
+) -> stdin.Stdin:
     if await stdin.is_wanted(call, options, command):
         if "--dry-run" not in options:
-            return await stdin.store(call)
+            return await stdin.store(call, call.ghost if needs.keeper else "")
         call.err("standard input would be sent")
     return stdin.Stdin()
 

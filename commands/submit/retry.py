@@ -78,7 +78,7 @@ async def retry(call: Call) -> None:
     tasks = []
     mark = mark_for_call(call.core.queue)
     for record in records:
-        needs = renewed.get(record.key) or _stored_needs(call, record)
+        needs = renewed.get(record.key) or await _stored_needs(call, record)
         if record.key not in renewed:
             needs = needs._replace(disks=await disks.accepted(record))
         if needs.halt:
@@ -233,8 +233,11 @@ async def _refuse_changed(
             raise Refused(f"{INPUT_CHANGED.format(path)}, {remedy}", nothing_added=True)
 
 
-def _stored_needs(call: Call, record: Record) -> Needs:
+async def _stored_needs(call: Call, record: Record) -> Needs:
     missing = [f for f in call.core.missing_files(record) if not is_in_place(f.digest)]
+    if record.needs.keeper:  # No node reports its small inputs.
+        find, keeper = call.role.files.find, record.needs.keeper
+        missing = [f for f in missing if not await find(f.digest, f.size, keeper, True)]
     if missing:
         raise Refused(
             f"{missing[0].shown}, which {record.shown} needs, is no longer stored. "

@@ -13,14 +13,13 @@ from commands.following.awaited_disks import DiskAwaited, cancel_run
 from commands.following.printing import BOTH
 from commands.following.progress import own_writer
 from commands.following.task_list import TaskList
+from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import NoSuchProgram, Refused, UsageError
-from commands.software.survey import keep_profile
 from commands.submit.everywhere import run_everywhere
 from commands.submit.notifying import Notification
 from commands.submit.steps import build_single
 from commands.tasks import wait
-from node.errors import words
 from node.futures import Cancelled
 from node.software import profile
 from records.record import NewTask, Record, State
@@ -56,7 +55,7 @@ async def run(call: Call) -> int:
     if "--everywhere" in options:
         code = await run_everywhere(call, built.tasks[0], notification)
     else:
-        built.tasks[0] = await _kept_here(call, built.tasks[0])
+        built.tasks[0] = await _with_values_kept(call, built.tasks[0])
         with notification:
             await notification.arrange(built.tasks, built.tasks[0].label)
             records = await add_to_queue(
@@ -67,26 +66,22 @@ async def run(call: Call) -> int:
     return code
 
 
-async def _kept_here(call: Call, task: NewTask) -> NewTask:
-    """Keep a task's inputs and variables from the nodes that do not run it.
-
-    It ends with its caller, so spare copies would be of no use.
-    """
+async def _with_values_kept(call: Call, task: NewTask) -> NewTask:
+    """Make the values of --env an input, since every comrade gets the record."""
     needs = task.needs
     workspace = needs.workspace
-    if needs.submitter is None or workspace is None:
+    if not (needs.keeper and workspace and workspace.env):
         return task
-    if workspace.env:
-        given = dict(text.partition("=")[::2] for text in workspace.env)
-        data = profile.encode(profile.Variables(given))
-        contents = call.role.store.contents
-        try:
-            file = await call.in_thread(keep_profile, contents, GIVEN_NAME, data)
-        except OSError as error:
-            raise Refused(words(error), nothing_added=True) from None
-        workspace = workspace._replace(env=tuple(given))
-        needs = needs._replace(files=(*needs.files, file), workspace=workspace)
-    return task._replace(needs=needs._replace(keeper=call.core.me.node_id))
+    given = dict(text.partition("=")[::2] for text in workspace.env)
+    pieces = iter([profile.encode(profile.Variables(given))])
+
+    async def read() -> bytes:
+        return next(pieces, b"")
+
+    file = await remote_work.store(call, call.ghost, GIVEN_NAME, read)
+    workspace = workspace._replace(env=tuple(given))
+    needs = needs._replace(files=(*needs.files, file), workspace=workspace)
+    return task._replace(needs=needs)
 
 
 def _refuse_prompt(call: Call, options: Options) -> None:

@@ -6,12 +6,14 @@ Each test searches the disks of the other nodes for the bytes.
 import os
 import shutil
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 from commands.following.progress import MUST_STAY
 from tests.support.clusters.distant_worker import distant_cluster
+from tests.support.clusters.real_ghosts import Ghost
 from tests.support.helpers import until
 from tests.support.samples.secrets import files_with, made_up
 
@@ -68,6 +70,13 @@ class User:
         self.node.start()
         self.await_ready(self.cluster.worker, self.node)
 
+    def launch(self, script):
+        """Start a script beside the test; return the future of `sh`."""
+        pool = ThreadPoolExecutor(1)
+        future = pool.submit(self.sh, script)
+        pool.shutdown(wait=False)
+        return future
+
 
 @pytest.fixture(
     scope="module",
@@ -98,6 +107,25 @@ def user(cluster):
 @pytest.fixture(params=["comrade", "ghost"])
 def any_user(cluster, request):
     yield from user_of(cluster, request.param == "ghost")
+
+
+@pytest.fixture
+def ghost_user(cluster):
+    yield from user_of(cluster, True)
+
+
+@pytest.fixture
+def other_ghost(cluster, tmp_path):
+    """A distant ghost, which unlike a comrade cannot search the cluster for a file."""
+    ghost = Ghost(tmp_path, cluster.worker, 2, cluster.addresses)
+    ghost.prefix = cluster.worker.prefix
+    ghost.start()
+    cluster.ghosts.append(ghost)
+    until("it is ready", lambda: all(ghost.address in c.ready() for c in cluster.nodes))
+    yield ghost
+    ghost.close()
+    cluster.ghosts.remove(ghost)
+    cluster.worker.call("leoronic_undrain")
 
 
 # --- variables ------------------------------------------------------------------------
@@ -252,15 +280,64 @@ def settle(user):
     user.check(f"leoronic_wait $(leoronic_add --no-send --on {worker.address} true)")
 
 
-def test_what_a_run_at_home_prints_or_writes_leaves_only_when_it_is_read(user):
+def test_what_a_run_at_home_prints_or_writes_leaves_only_when_it_is_read(any_user):
+    user = any_user
     user.check(PLANT)
     assert user.secret in user.check("leoronic_run --name shown cat .env")
     user.check("leoronic_map 'cp .env {}; cat .env >&2' -- copy")
-    user.check("KEY=$secret leoronic_run 'yes $KEY | head -c 400000 | tee large'")
+    line = "KEY=$secret leoronic_run 'yes $KEY | head -c 900000 | tee large'"
+    assert user.check(line) == (user.folder / "large").read_text()
+    (user.folder / "make.sh").write_text("yes $KEY | head -c 99999 >$1.out")
+    many = "KEY=$secret leoronic_map --resume sh make.sh -- m n"
+    user.check(many)
+    before = (user.folder / "m.out").stat().st_ino
+    user.check(f"{many} o; leoronic_logs shown; leoronic_get last got")
+    assert (user.folder / "m.out").stat().st_ino == before
     user.check("leoronic_add --at +1h --after $(leoronic_add cp .env x) wc x")
     settle(user)
     assert user.leaks() == []
     assert user.secret in user.cluster.worker.call("leoronic_logs", "shown")
+
+
+@pytest.mark.slow
+def test_a_ghost_keeps_its_outputs_through_a_restart_and_a_change_of_comrade(
+    ghost_user,
+):
+    user, cluster = ghost_user, ghost_user.cluster
+    user.check(PLANT + "leoronic_run --name shown cat .env")
+    line = "'{ echo {}; yes $KEY; } | head -c 60000' -- {1..170}"  # for the archive
+    printed = user.check(f"KEY=$secret leoronic_map --name many {line}")
+    user.restart()
+    assert user.check("leoronic_logs many") == printed
+    attached = user.node.printed().rpartition(" at ")[2]
+    (lost,) = [node for node in cluster.nodes if attached.startswith(node.address)]
+    (other,) = set(cluster.nodes) - {lost}
+    lost.kill9()
+    try:
+        cluster.await_attached(user.node, other)
+        assert user.secret in user.check("leoronic_logs shown")
+    finally:
+        lost.start()
+        until("it is back", lambda: lost.address in other.ready())
+        cluster.home.call("leoronic_drain")
+    assert user.leaks() == []
+    archive = user.node.home / "outputs.db"
+    size = archive.stat().st_size
+    user.check("leoronic_clean")
+    until("the archive is swept", lambda: archive.stat().st_size < size / 10)
+
+
+def test_a_step_on_a_ghost_gets_a_result_from_a_home_that_has_restarted(
+    any_user, other_ghost
+):
+    user = any_user
+    user.check("export KEY=$secret; leoronic_add --name make 'echo $KEY $$ >made'")
+    made = user.check("leoronic_wait make; cat made; rm made")
+    user.node.stop()
+    user.node.start()
+    until("it is back", lambda: user.node.address in user.cluster.worker.ready())
+    line = f"leoronic_run --on {other_ghost.address} --after make cat made"
+    assert user.check(line) == made
 
 
 def test_a_later_step_elsewhere_gets_a_result_from_home(user):
@@ -302,6 +379,28 @@ def test_an_unnamed_file_keeps_its_version(user, place):
     assert user.check("leoronic_logs edited; leoronic_logs gone") == "1\n22\n"
 
 
+def test_an_unnamed_file_keeps_its_version_through_a_restart_of_its_ghost(
+    ghost_user, other_ghost
+):
+    user = ghost_user
+    worker = user.cluster.worker
+    user.check(f"leoronic_drain {worker.address}; leoronic_drain {other_ghost.address}")
+    user.check("leoronic_drain")
+    user.await_ready()
+    user.check(NEIGHBOURS)
+    nodes = other_ghost, worker, user.node
+    for number, node in enumerate(nodes):
+        line = f"--name n{number} --if 'worker:is {node.address}' python3 hello.py"
+        user.check(f"echo 'print({number})' >lib/part.py; leoronic_add {line}")
+    user.check("echo 'print(22)' >lib/part.py")
+    user.node.kill9()
+    user.node.start()
+    user.await_ready(user.node)
+    for number, node in enumerate(nodes):
+        user.check(f"leoronic_undrain {node.address}; leoronic_wait n{number}")
+        assert user.check(f"leoronic_logs n{number}") == f"{number}\n"
+
+
 def test_a_job_with_unnamed_files_finishes_alone_once_its_caller_may_leave(user):
     worker = user.cluster.worker
     user.only_worker()
@@ -325,7 +424,8 @@ def test_a_step_sees_the_users_edit_of_an_unnamed_result(user):
     assert user.check(line) == "2\n1\n"
 
 
-def test_the_inputs_of_a_run_are_only_on_the_machine_that_runs_it(user):
+def test_the_inputs_of_a_run_are_only_on_the_machine_that_runs_it(any_user):
+    user = any_user
     worker = user.cluster.worker
     user.check(f"leoronic_drain {worker.address}")
     user.await_ready(user.node)
@@ -337,6 +437,9 @@ def test_the_inputs_of_a_run_are_only_on_the_machine_that_runs_it(user):
     size = len(user.secret)
     expected = f"{400000 + 2 * size + 2}\n{size} {size}\n"
     assert user.sh(f"{make}; {line}")[:2] == (1, expected)
+    assert (
+        user.check("yes $secret | head -c 3000000 | leoronic_run wc -c") == "3000000\n"
+    )
     user.check(f"leoronic_undrain {worker.address}")
     settle(user)
     assert user.leaks() == []
@@ -344,3 +447,29 @@ def test_the_inputs_of_a_run_are_only_on_the_machine_that_runs_it(user):
     assert user.check(f"{make}; {line} || :") == expected
     retry = "t=$(leoronic_retry all | tail -1); leoronic_wait $t || leoronic_logs $t"
     assert user.check(retry) == expected
+
+
+def test_a_run_from_a_ghost_reaches_another_ghost_through_no_comrades_disk(
+    ghost_user, other_ghost
+):
+    user = ghost_user
+    user.check("echo $secret >small; yes $secret | head -c 100000 >medium")
+    user.check("yes $secret | head -c 400000 >large")
+    line = f"leoronic_run --on {other_ghost.address} --env TONE=$secret -i"
+    out = user.check(f"{line} 'cat small medium large - | wc -c' <small")
+    assert int(out) == 500002 + 2 * len(user.secret)
+    tops = other_ghost.home, other_ghost.directory
+    assert {any(top in path.parents for top in tops) for path in user.leaks()} == {True}
+
+
+def test_the_stored_inputs_of_a_run_serve_a_retry_and_go_with_clean(any_user):
+    user = any_user
+    user.check(f"leoronic_drain {user.cluster.worker.address}")
+    user.await_ready(user.node)
+    user.check("echo $secret >a; leoronic_run 'wc -c <a; false' || echo other >a")
+    retry = "t=$(leoronic_retry --same-files all); leoronic_wait $t || leoronic_logs $t"
+    assert user.check(retry) == f"{len(user.secret) + 1}\n"
+    user.check(f"leoronic_undrain {user.cluster.worker.address}")
+    user.secret = made_up()
+    user.check("echo $secret >b; leoronic_run --direct wc b; leoronic_clean")
+    until("it is gone", lambda: not files_with(user.secret, [user.node.home]))
