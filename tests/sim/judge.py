@@ -810,7 +810,10 @@ class Judge:
                 if phase == Phase.ENDED and owner.host is ghost.host:
                     self.unmarked.setdefault(link, []).append((wire["k"], run))
                     is_here = detail["out"][1] in comrade.outputs
-                    self.check(is_here, "D12", "the output of %s comes late", run)
+                    if "home" in detail:
+                        self.check(not is_here, "D26", "the output of %s leaves", run)
+                    else:
+                        self.check(is_here, "D12", "the output of %s comes late", run)
 
     def on_told(self, comrade, peer, kind, fields):
         """Check a frame to a ghost: MARKED means that its ends are durable (D10)."""
