@@ -127,7 +127,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
         core = ghostcore.GhostCore(me, self.choice)
         core.on_own_task = self._release_inputs
         store.follow(core, is_ghost=True)
-        core.load(store.load(), former)
+        core.load(store.load(), store.meta, former)
         store.remember(
             writers=" ".join([*former, writer]),
             lasting_id=me.lasting_id,
@@ -135,7 +135,11 @@ class Ghost(Machine[ghostcore.GhostCore]):
         )
         records = core.queue.records.values()
         runs = [run for record in records for run in record.runs.values()]
-        kept = {digest: store.find(digest) for run in runs for _, digest in run.outputs}
+        kept = {
+            digest: store.find(digest)
+            for run in runs
+            for _, digest in run.spread_outputs
+        }
         self._printed = {d: data for d, data in kept.items() if data}
         return core
 

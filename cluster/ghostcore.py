@@ -8,7 +8,8 @@ On a new link the ghost sends its records first and OFFER after them, so its cla
 knows what runs here before it announces this ghost. The end of a run stays on this disk
 until the clairvoyant confirms it, so a killed ghost reports it at its next start.
 
-D2   A run that has ended stays ended, even if an older copy of its task arrives.
+D2   A run that has ended stays ended, even if an older copy of its task arrives. A
+     direct one is never repeated, so its task stays on the disk until it is purged.
 D4   No run is stopped because a clairvoyant is gone.
 D12  A clairvoyant that is silent for SILENT_S is left for the next one.
 """
@@ -27,13 +28,14 @@ from cluster.frames import (
     parse_news,
     parse_number,
     parse_order,
+    parse_purged,
 )
 from cluster.owner import NEVER
 from cluster.replication.membership import HEARTBEAT_S
 from cluster.working.worker import Identity
 from conditions import Condition
 from records.ended import CauseKind, was_returned
-from records.keys import LASTING
+from records.keys import LASTING, writer_of
 from records.noted_disks import Disks
 from records.record import UNFINISHED, Phase, Record, Run, State
 
@@ -60,19 +62,24 @@ class GhostCore(Node):
         self.former: list[str] = []  # the writers of its earlier processes
         # Called with a new task whose inputs only this ghost has.
         self.on_own_task: Callable[[Record], None] = lambda record: None
+        self._direct: set[str] = set()  # the tasks that have run directly here
+        self._direct_writers: set[str] = set()  # of their keys
         self._session = 0
         self._wanted: Sequence[Condition] | None = None  # None: no task waits
         self._requirements: Sequence[str] = ()
         self._disks: Disks = ()
         self._offered: Offer | None = None  # on this link
+        self._hears_of_purges = False  # likewise
         self._heard_at = self._beat_at = 0.0
 
     # --- starting ---------------------------------------------------------------------
 
-    def load(self, rows: Iterable[str], former: Iterable[str]) -> None:
-        """Take the ends that earlier processes could not report."""
+    def load(
+        self, rows: Iterable[str], meta: Mapping[str, str], former: Iterable[str]
+    ) -> None:
+        """Take the ends that earlier processes could not report, and direct runs."""
         self.former = list(former)
-        self.disk.load(rows, {})
+        self.disk.load(rows, meta)
 
     def begin(self, addresses: Iterable[str], now: float) -> None:
         """Start looking for comrades, at these addresses too."""
@@ -123,6 +130,9 @@ class GhostCore(Node):
             )
             self.send(self.peer, "OFFER", frame)
             self.reports.route(self.peer, [self.me.writer])
+        if self._direct and not self._hears_of_purges:
+            self._hears_of_purges = True
+            self.replicas.send_numbered(self.peer, "PURGED", {"w": {}})
         self.reports.flush()
 
     # --- records ----------------------------------------------------------------------
@@ -132,9 +142,14 @@ class GhostCore(Node):
         self.replicas.on_change(record, is_gone=new is None)
         if old is None and record.needs.keeper == self.me.node_id:
             self.on_own_task(record)
-        if new is not None and self._ends(record):
+        if new is None:
+            self._direct.discard(record.key)
+        elif self._ends(record):
             self.untold[record.key] = 0.0
-        elif new is not None:
+            if any(run.is_direct for run in record.runs.values()):
+                self._direct.add(record.key)
+                self._direct_writers.add(writer_of(record.key))
+        else:
             del self.disk.dirty[record.key]  # Only ends are written.
 
     def _ends(self, record: Record) -> list[Run]:
@@ -164,9 +179,9 @@ class GhostCore(Node):
         super().send(peer, kind, fields)
 
     def persist(self, number: int, rows: Rows, meta: Mapping[str, str]) -> None:
-        """Write the ends that no comrade has confirmed, and drop the other rows."""
-        kept = {key: row if key in self.untold else "" for key, row in rows.items()}
-        super().persist(number, kept, {})
+        """Write direct runs and unconfirmed ends, and drop the other rows."""
+        kept = (rows.keys() & self.untold.keys()) | (rows.keys() & self._direct)
+        super().persist(number, {k: rows[k] if k in kept else "" for k in rows}, meta)
 
     def _keep_ends(self) -> None:
         """Ask the clairvoyant to store the ends that only this ghost has."""
@@ -190,9 +205,10 @@ class GhostCore(Node):
         """Drop the oldest records if there are too many."""
         records = self.queue.records
         executor = self.executor
-        if len(records) > RECORDS_MAX:
+        if len(records) - len(self._direct) > RECORDS_MAX:
             needed = {*executor.mine.values(), *executor.changed, *self.untold}
-            oldest = list(records)[: RECORDS_MAX // 10]
+            others = [key for key in records if key not in self._direct]
+            oldest = others[: RECORDS_MAX // 10]
             self.queue.forget(key for key in oldest if key not in needed)
 
     def needed_contents(self, inputs: Iterable[str]) -> set[str]:
@@ -234,6 +250,7 @@ class GhostCore(Node):
         self.peer = peer
         self.clairvoyant = ""
         self._offered = None
+        self._hears_of_purges = False
         self._heard_at = self._beat_at = self.now
         self._session += 1
         self.replicas.on_link(peer)
@@ -262,6 +279,10 @@ class GhostCore(Node):
             self.local_contents.obey(parse_order(fields))
         elif kind == "RELEASE":
             self.pausing.on_release(fields)
+        elif kind == "PURGED":  # Other keys may recur in a cluster that starts afresh.
+            purged = parse_purged(fields)
+            own = {w: purged[w] for w in purged.keys() & self._direct_writers}
+            self.replicas.on_frame(peer, kind, {**fields, "w": own})
         else:
             self.replicas.on_frame(peer, kind, fields)
 

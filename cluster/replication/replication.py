@@ -42,6 +42,7 @@ from cluster.owner import Owner
 from cluster.replication.outbox import COMPARE, Entries, Outbox
 from cluster.replication.persistence import Persistence
 from records.hashtree import FAN
+from records.keys import NUMBER_MAX
 from records.record import Record, Run
 from taskqueue import Queue
 
@@ -395,6 +396,8 @@ class Replication:
     def _on_purged(self, box: Outbox, fields: Fields) -> None:
         number = frames.parse_number(fields)
         self._queue.cover(frames.parse_purged(fields))
+        if box.purged == NUMBER_MAX:  # Only a ghost that sends this frame gets it too.
+            box.purged = 0
         self._owner.send(box.peer, "GOT", {"n": number})
 
     def _on_got(self, box: Outbox, fields: Fields) -> None:

@@ -760,7 +760,8 @@ class Ghost(Worker):
     def begin(self):
         self.world.judge.watch(self)
         self.report_files(self.node)
-        self.node.load(list(self.host.disk.rows.values()), self.former)
+        disk = self.host.disk
+        self.node.load(list(disk.rows.values()), disk.meta, self.former)
         self.world.judge.on_ghost_recovered(self)
         self.do_persist(Persist(0, {}, {}))
         known = json.loads(self.found.get("comrades", "[]"))

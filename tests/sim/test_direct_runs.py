@@ -5,6 +5,7 @@ The judge's rules DIRECT and STEP hold throughout.
 
 import pytest
 
+from cluster import ghostcore
 from cluster.contents.due_results import Delivery
 from cluster.working import pausing
 from commands.following import reasons
@@ -143,6 +144,48 @@ def test_a_direct_run_is_not_repeated_after_a_power_cut_at_its_start(at):
     world.run(1)
     assert finish(world) == {State.FAILED} and begun(world) == [at]
     assert reasons.cause(*job(world)).endswith(HALF_WRITTEN)
+
+
+def beside_a_stale_comrade(count):
+    """Finish direct tasks of x through a, while b is off and has them as waiting."""
+    world = cluster(b="new", x="new")
+    drain(world, "x")
+    add(world, count, "0.2 0", at="x", direct=IN_TURN)
+    world.run(1)
+    world.stop("b")
+    world.run(10)
+    drain(world, "x", False)
+    assert finish(world) == {State.DONE}
+    world.run(5)
+    assert not world.node("x").untold
+    return world
+
+
+@pytest.mark.parametrize("fault", ["stop", "kill", "power_off"])
+def test_a_restarted_ghost_repeats_no_direct_run_for_a_stale_comrade(fault):
+    world = beside_a_stale_comrade(2)
+    world.play(f"kill a; 1 {fault} x; 3 start x; start b")
+    world.run(5)
+    assert finish(world, "b") == {State.DONE} and begun(world) == ["x"] * 2
+
+
+def test_a_ghost_remembers_more_direct_runs_than_others(monkeypatch):
+    monkeypatch.setattr(ghostcore, "RECORDS_MAX", 10)
+    world = beside_a_stale_comrade(30)
+    world.play("kill a; 1 start b")
+    world.run(5)
+    assert finish(world, "b") == {State.DONE} and begun(world) == ["x"] * 30
+
+
+def test_a_ghost_drops_a_cleaned_direct_run_and_does_not_repeat_it():
+    world = beside_a_stale_comrade(2)
+    process = world.hosts["a"].process
+    process.tell(process.node.queue.purge, [record.key for record in job(world)])
+    world.run(2)
+    assert not world.machines["x"].disk.rows
+    world.play("kill a; 1 kill x; 3 start x; start b")
+    world.run(20)
+    assert not job(world, "b") and begun(world) == ["x"] * 2
 
 
 def test_a_direct_run_does_not_start_while_its_node_cannot_store_that():
