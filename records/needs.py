@@ -555,4 +555,5 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "unkept": flag,
     "stay": DIGEST,
     "setid": flag,
+    "seen": NUMBER,
 }

@@ -110,6 +110,9 @@ class Submitter(NamedTuple):
     # see node/store/home_variables.py. '' if no shell was asked.
     staying: str = ""
     calls_set_id: bool = False  # Its line or code names a program that gains rights.
+    # A checksum of the direct runs before this step that were known to have ended
+    # before its directory was listed; see cluster/contents/inheritance.py.
+    direct_seen: int = 0
 
     @property
     def is_open_ended(self) -> bool:
@@ -167,6 +170,7 @@ def demands_of(submitter: Submitter | None) -> Submitter | None:
         is_tools_only=False,
         features="",
         staying="",
+        direct_seen=0,
         calls_set_id=False,
     )
 

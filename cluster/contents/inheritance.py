@@ -20,6 +20,7 @@ from itertools import takewhile
 from typing import Iterable, Iterator, Sequence, Tuple
 
 from records.compat import NamedTuple
+from records.keys import NUMBER_MAX, hash64
 from records.needs import File
 from records.record import SMALL_BYTES, UNFINISHED, Content, Home, Phase, Record, State
 from records.ways import may_write_outside
@@ -61,11 +62,31 @@ class Ancestry:
         self.tasks: dict[str, InheritedResult | None] = {}
         # Labels and roots whose change outdates this. A root has its successful run.
         self.watched: dict[str, str] = {}
-        self.direct_until = 0.0  # the end of their last direct run, by its home's clock
+        # Checksums of the keys of their direct runs, and of those that have ended.
+        self.direct_runs = self.ended_direct_runs = 0
+        self.began = math.inf  # when the first was added, by the wall clock
         if first is not None:
-            self.direct_until = first.direct_until
+            self.direct_runs = first.direct_runs
+            self.ended_direct_runs = first.ended_direct_runs
+            self.began = first.began
             self.tasks = first.tasks.copy()
             self.watched = first.watched.copy()
+
+    def add(self, task: Record) -> None:
+        """Take in the newest try of one more ancestor."""
+        self.watched[task.root] = _successful_run(task)
+        self.tasks[task.root] = _result_of(task)
+        self.began = min(self.began, task.added)
+        for key, run in task.runs.items():  # One may outlast a duplicate's success.
+            if run.is_direct and run.phase is not Phase.RETURNED:
+                checksum = hash64(key) % NUMBER_MAX
+                self.direct_runs += checksum
+                self.ended_direct_runs += checksum if run.phase >= Phase.ENDED else 0
+
+    @property
+    def direct_seen(self) -> int:
+        """The value of Submitter.direct_seen for a step that is added from now on."""
+        return self.ended_direct_runs % NUMBER_MAX
 
     def is_outdated_by(self, record: Record, comes_or_goes: bool) -> bool:
         """Return whether a change of a record may change the answer."""
@@ -187,8 +208,13 @@ class Chains:
         No result describes those changes, so only the real directory has them.
         """
         submitter = record.needs.submitter
-        listed_at = (submitter and submitter.listed_us / 1e6) or record.added
-        return self.inheritance(parents_of(record)).ancestry.direct_until > listed_at
+        seen = submitter.direct_seen if submitter else 0
+        runs = self.ancestry(parents_of(record)).direct_runs
+        return runs % NUMBER_MAX not in (0, seen)
+
+    def ancestry(self, parents: Parents) -> Ancestry:
+        """Return the ancestors of a task with these parents."""
+        return self.inheritance(parents).ancestry
 
     def undelivered_before(self, record: Record) -> Record | None:
         """Return a task whose result this one is to see, and which is not home yet."""
@@ -230,10 +256,7 @@ class Chains:
             if task is None:
                 stack.pop()
                 if heir is not None:
-                    watched[heir.root] = _successful_run(heir)
-                    ancestry.tasks[heir.root] = _result_of(heir)
-                    ends = _ends_of_direct_runs(heir)
-                    ancestry.direct_until = max([ancestry.direct_until, *ends])
+                    ancestry.add(heir)
             elif task.root not in entered and task.root not in ancestry.tasks:
                 entered.add(task.root)
                 new = [p for p in parents_of(task) if "/" not in p or p not in watched]
@@ -260,12 +283,6 @@ class Chains:
 
     def _first_try(self, task: Record) -> Record:
         return self._queue.records.get(task.origin, task) if task.origin else task
-
-
-def _ends_of_direct_runs(task: Record) -> list[float]:
-    """Return when each has ended. One may outlast the success of a duplicate."""
-    runs = (run for run in task.runs.values() if run.phase is not Phase.RETURNED)
-    return [run.detail.get("end", math.inf) for run in runs if run.is_direct]
 
 
 def _successful_run(record: Record) -> str:

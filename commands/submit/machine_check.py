@@ -189,6 +189,7 @@ async def settle(
         is_for_one_machine=wishes.is_for_one_machine,
         may_repeat=wishes.may_repeat,
         direct=wishes.direct,
+        direct_seen=wishes.direct_seen,
         reads_unkept_status=bool(survey.unkept_status),
     )
     await unknown_program.refuse_functions(call, map(shown_requirement, survey.absent))

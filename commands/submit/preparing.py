@@ -196,6 +196,7 @@ def _submitter_from_options(
         is_for_one_machine=machine_check.is_for_one_machine(call.core, needs),
         may_repeat=needs.retries > 0 or "--retries" not in options,
         direct=SIDE_BY_SIDE if "--direct" in options else "",
+        direct_seen=call.core.chains.ancestry(needs.after).direct_seen,
     )
 
 

@@ -292,6 +292,7 @@ async def _renew(
     for record in lookup.listing(call).add_keys(keys):
         other_values += values_of(record)
         await call.checkpoint()
+    earlier = call.core.chains.ancestry(records[0].needs.after)
     request = InputRequest(
         directory=records[0].home.directory,
         commands=[record.command for record in records],
@@ -317,6 +318,7 @@ async def _renew(
         )
         submitter = now._replace(
             variables_read=submitter.variables_read,
+            direct_seen=earlier.direct_seen,
             serves_views=now.serves_views and submitter.serves_views,
         )
     history = History(call, node)

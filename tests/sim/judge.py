@@ -37,6 +37,7 @@ Broken at once, with the name of the rule:
 """
 
 import json
+import math
 import re
 
 from cluster.replication.membership import GONE_EOF_S, GONE_SILENT_S
@@ -638,8 +639,8 @@ class Judge:
         for earlier in (t for label in record.needs.after for t in queue.job_of(label)):
             is_early = is_direct and earlier.is_away
             self.check(not is_early, "STEP", "%s lacks the results before it", run)
-            told = earlier.runs.get(earlier.telling_run())
-            is_unseen = told and told.is_direct and told.detail.get("end", 0) > listed
+            told = self.lives.get(earlier.telling_run())
+            is_unseen = told and told.is_direct and (told.ended or math.inf) > listed
             self.check(is_direct or not is_unseen, "STEP", "%s is not direct", run)
 
     # --- disks --------------------------------------------------------------------

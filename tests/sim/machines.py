@@ -518,9 +518,7 @@ class Worker(Process, Store, Views):
                 code, cause = 137, OUT_OF_MEMORY
             self.world.judge.on_end(run, code, cause or lack and "void")
             is_direct = self.world.judge.lives[run].is_direct
-            # The end of a direct run is compared with other times of its machine.
-            end = self.host.steady_wall() if is_direct else self.host.wall()
-            times = self.host.wall(), end, took
+            times = self.host.wall(), self.host.wall(), took
             results = self.results_of(run, () if is_direct else words)
             outputs = self.output_of(run), [0, ""], *results
             ended = Ended(run, code, cause, *times, *outputs)

@@ -221,8 +221,9 @@ def test_a_direct_run_prevails_over_a_run_that_returns_from_a_partition(seconds)
 
 
 def add_step(world, count, command, after, label="job", **wishes):
-    condition = "queue:after " + world.node("a").queue.last_under(after)
-    add(world, count, command, label, conditions=(condition,), **wishes)
+    parent = world.node("a").queue.last_under(after)
+    wishes["direct_seen"] = world.node("a").chains.ancestry((parent,)).direct_seen
+    add(world, count, command, label, conditions=("queue:after " + parent,), **wishes)
 
 
 def test_the_steps_after_a_direct_job_run_directly():
@@ -233,11 +234,25 @@ def test_the_steps_after_a_direct_job_run_directly():
     assert finish(world) == {State.DONE} and results(world) == {("a", Way.DIRECT)}
 
 
-def test_a_step_that_is_added_after_the_end_of_a_direct_job_uses_all_machines():
+@pytest.mark.parametrize("added_s", [0, 1, 5])
+def test_a_step_is_direct_if_it_is_added_before_the_last_direct_run_has_ended(added_s):
+    world = cluster(b="old")
+    add(world, 2, "4 0", label="first", direct=IN_TURN)
+    world.run(added_s)
+    add_step(world, 4, "4 0", "first")
+    assert finish(world) == {State.DONE} and results(world) == {("a", Way.DIRECT)}
+
+
+@pytest.mark.parametrize("has_middle", [False, True])
+def test_a_step_that_is_added_after_the_end_of_a_direct_job_uses_all_machines(
+    has_middle,
+):
     world = cluster(b="old")
     add(world, 1, "4 0", label="first", direct=IN_TURN)
     world.run(5)
-    add_step(world, 4, "4 0", "first")
+    if has_middle:
+        add_step(world, 1, "1 0", "first", label="middle")
+    add_step(world, 4, "4 0", "middle" if has_middle else "first")
     assert finish(world) == {State.DONE}
     assert results(world) == {("a", Way.LOCAL), ("b", Way.FULL)}
 

@@ -99,6 +99,16 @@ def test_a_step_after_a_direct_job_sees_what_that_has_done(caller):
     caller.expect_ways(Way.DIRECT)
 
 
+@in_ways(Way.FULL)
+def test_a_step_or_a_retry_after_the_end_of_a_direct_job_runs_elsewhere(caller):
+    script = """leoronic_add --name a --direct 'seq 1 >new' >&2
+        leoronic_add --name b --after a 'cat new ok' >&2
+        leoronic_undrain >&2; leoronic_wait b; touch ok; leoronic_drain >&2
+        leoronic_wait $(leoronic_retry b); leoronic_run --after a cat new"""
+    assert caller.sh(script)[:2] == (0, "1\n")
+    caller.expect_ways(Way.DIRECT, Way.FULL)
+
+
 @pytest.mark.parametrize("end", ["stop", "kill9"])
 def test_it_fails_if_its_node_stops_and_does_not_run_again(node, end):
     task = start_gated(node)
