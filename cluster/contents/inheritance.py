@@ -11,7 +11,6 @@ of a chain continues from what was computed for the step before.
 
 from __future__ import annotations
 
-import math
 import re
 from bisect import bisect_left
 from collections import Counter
@@ -27,6 +26,7 @@ from records.ways import may_write_outside
 from taskqueue import Queue
 
 CACHED_MAX = 64  # sets of conditions whose results are remembered
+NEVER_NS = 2**63 - 1
 
 Parents = Tuple[str, ...]  # the arguments of a task's `queue:after`: keys and labels
 
@@ -64,11 +64,11 @@ class Ancestry:
         self.watched: dict[str, str] = {}
         # Checksums of the keys of their direct runs, and of those that have ended.
         self.direct_runs = self.ended_direct_runs = 0
-        self.began = math.inf  # when the first was added, by the wall clock
+        self.began_ns = NEVER_NS  # when the first was added, by the wall clock
         if first is not None:
             self.direct_runs = first.direct_runs
             self.ended_direct_runs = first.ended_direct_runs
-            self.began = first.began
+            self.began_ns = first.began_ns
             self.tasks = first.tasks.copy()
             self.watched = first.watched.copy()
 
@@ -76,7 +76,7 @@ class Ancestry:
         """Take in the newest try of one more ancestor."""
         self.watched[task.root] = _successful_run(task)
         self.tasks[task.root] = _result_of(task)
-        self.began = min(self.began, task.added)
+        self.began_ns = min(self.began_ns, int(task.added * 1e9))
         for key, run in task.runs.items():  # One may outlast a duplicate's success.
             if run.is_direct and run.phase is not Phase.RETURNED:
                 checksum = hash64(key) % NUMBER_MAX

@@ -43,7 +43,7 @@ from leoronic.shared.privacy import (
 )
 from leoronic.shared.tree import Outside, Tree, view_root
 from node.software.job_setting import OF_ONE_MACHINE
-from node.view.caller.indexing import Claims, expanded
+from node.view.caller.indexing import Claims, expanded, signing_key
 from node.workspace.snapshot import Snapshot
 from records.targets import OutsideTarget
 
@@ -306,6 +306,9 @@ class FilePlan:
             site.contents, tree.top, tree.followed, self.small_files, reach
         )
         snapshot.unnamed = self.unnamed
+        if self.unnamed:
+            snapshot.key = signing_key(site.state)
+            snapshot.chain_began_ns = self._request.chain_began_ns
         if self._snapshot is not None:
             snapshot.reuse_shared(self._snapshot, lists[0])
         self._snapshot = snapshot

@@ -15,7 +15,7 @@ from node.contents.references import ManifestOutline
 from node.workspace.loading import load_manifest
 from node.workspace.snapshot import layers_of
 from records.compat import NamedTuple
-from records.digests import is_in_place, unsalted
+from records.digests import is_in_place, is_keyed, unsalted
 from records.needs import Layer
 from records.record import SMALL_BYTES, Record
 
@@ -198,7 +198,8 @@ class History:
     def _may_have(self, path: str, version: str) -> bool:
         """Return whether an input may have a version that differs from the reply's."""
         both = self._reply.versions.get(path, ABSENT), version
-        return any(map(is_in_place, both)) and all(map(DIGEST.fullmatch, both))
+        is_indirect = is_keyed(version) or any(map(is_in_place, both))
+        return is_indirect and all(map(DIGEST.fullmatch, both))
 
     async def is_current(self, path: str, version: str) -> bool:
         """Return whether an input of the reply has a version."""
@@ -224,7 +225,8 @@ class History:
         if new:
             from commands.inputs.versions_in_place import have_versions
 
-            request = self._reply.roots[0], new
+            now = {q.path: self._reply.versions.get(q.path, ABSENT) for q in new}
+            request = self._reply.roots[0], new, now
             call = self._call
             answers = await remote_work.run_on(call, self._node, have_versions, request)
             self._compared.update(zip((each[:2] for each in new), answers))

@@ -10,6 +10,7 @@ from commands.inputs.outside_versions import SpelledPaths
 from commands.port.remote_work import Json
 from commands.software.survey import Shell
 from leoronic.shared.file_choice import Omission, Reason
+from node.contents.manifest import NUMBER_MAX
 from node.software.job_setting import OF_ONE_MACHINE
 from node.workspace.snapshot import Inputs
 from records.compat import NamedTuple
@@ -42,6 +43,7 @@ class InputRequest(NamedTuple):
     stdin: str = ""  # if it is short; it may list files
     other_values: Sequence[str] = ()  # of the same map, besides `rows`
     has_after: bool = False
+    chain_began_ns: int = NUMBER_MAX  # when the first of the earlier tasks was added
     is_dry_run: bool = False
     wants_versions: bool = False
     may_split: bool = False  # whether there may be several portions and batches

@@ -1,7 +1,8 @@
 """Remote functions that compare files in place with what earlier tasks had.
 
 The version of a copied file is its hash, and that of a file in place follows from its
-status. One file may have had both kinds, so unequal versions prove nothing.
+status. That of a small file nearby is keyed. One file may have had several kinds, so
+unequal versions prove nothing.
 """
 
 from __future__ import annotations
@@ -18,20 +19,30 @@ from node.contents.filesystem import status_of
 from node.contents.hashing import digest_of_all, pieces_of
 from node.delivery.journal import journal_of
 from node.errors import FileChanged
+from node.view.caller.indexing import signing_key
 from node.workspace.inputs_in_place import name_in_place
-from records.digests import is_in_place, unsalted
+from records.digests import is_in_place, is_keyed, keyed, unsalted
 
 
 def have_versions(site: WorkSite, request: Json) -> Json:
     """Answer `has_version` for some Questions (history.py) about one directory."""
-    directory, questions = request
+    directory, questions, now = request
     top = os.path.realpath(directory)
     hash_of = lru_cache(maxsize=1)(_hash_of)  # The questions may be about one file.
-    return [
-        (is_made and _is_as_delivered(site, os.path.join(top, path), version))
-        or has_version(site, top, path, version, hash_of)
-        for path, version, is_made in questions
-    ]
+    key = lru_cache(maxsize=1)(lambda: signing_key(site.state))
+
+    def answer(path: str, version: str, is_made: bool) -> bool:
+        full = os.path.join(top, path)
+        if is_keyed(version):
+            with suppress(OSError):
+                digest = hash_of(full) if is_in_place(now[path]) else now[path]
+                return keyed(key(), digest) == version
+            return False
+        if is_made and _is_as_delivered(site, full, version):
+            return True
+        return has_version(site, top, path, version, hash_of)
+
+    return [answer(*question) for question in questions]
 
 
 def _is_as_delivered(site: WorkSite, path: str, version: str) -> bool:

@@ -135,6 +135,7 @@ async def _input_request(
         sends=options.all("--send"),
         no_send="--no-send" in options,
         has_after=bool(needs.after),
+        chain_began_ns=call.core.chains.ancestry(needs.after).began_ns,
         is_dry_run="--dry-run" in options,
         staged=options.get("--staged"),
         can_mount=await machine_check.can_mount(call, call.ghost),

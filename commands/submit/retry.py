@@ -302,6 +302,7 @@ async def _renew(
         variables=await _given_variables(call, group),
         other_values=other_values,
         has_after=any(record.needs.after for record in records),
+        chain_began_ns=earlier.began_ns,
         wants_versions=True,
         can_mount=await machine_check.can_mount(call, node),
         shell=await _stored_shell(call, group, records[0]),

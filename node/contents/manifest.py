@@ -27,6 +27,7 @@ from node.contents.references import ManifestOutline
 from node.disk import PIECE_BYTES
 from records.checks import mapping
 from records.compat import NamedTuple
+from records.digests import keyed
 
 MAGIC = b"leoronic manifest 1\n"
 TRAILER_BYTES = 13  # a newline and twelve digits
@@ -240,10 +241,14 @@ def local_times(
 class ManifestWriter:
     """Produces a manifest piece by piece: MAGIC, any number of `inline`, then `end`.
 
-    In a result, an entry with an absolute path is one outside the directory.
+    In a result, an entry with an absolute path is one outside the directory. With a
+    `key`, the manifest's own digest gives no means of testing a guess at its files.
     """
 
-    def __init__(self, is_confined: bool = False, is_result: bool = False) -> None:
+    def __init__(
+        self, is_confined: bool = False, is_result: bool = False, key: bytes = b""
+    ) -> None:
+        self._key = key
         self._is_confined = is_confined
         self._is_result = is_result
         self.entries: list[Entry] = []
@@ -278,6 +283,8 @@ class ManifestWriter:
             fields["outside"] = outside
         if self._is_confined:
             fields["confined"] = True
+        if self._key:
+            fields["salt"] = keyed(self._key, ascii(rows))
         index = json.dumps(fields, separators=(",", ":")).encode("ascii")
         if len(index) > INDEX_BYTES_MAX:
             count = len(self.entries)

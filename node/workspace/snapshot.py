@@ -10,7 +10,7 @@ that few contents have to travel, and no task needs much that is meant for other
 - a large file is a content of its own, read and stored once whoever needs it;
 - so is a file that stays in place, of which only the status is read;
 - the shared files that no task names go into a manifest that stays on this machine. The
-  tasks get a second one, which lists them without their bytes.
+  tasks get a second one, which lists them without their bytes, by keyed versions.
 
 The tasks' own paths can be stored in batches, so that the first tasks start early.
 Everything here may block, so it runs in a thread.
@@ -44,6 +44,7 @@ from node.contents.manifest import (
     LARGE_FILES_MAX,
     MAGIC,
     NOT_INLINE,
+    NUMBER_MAX,
     Entry,
     Kind,
     ManifestWriter,
@@ -55,6 +56,7 @@ from node.contents.manifest import (
 from node.contents.permissions import with_audience
 from node.errors import InputError
 from records.compat import NamedTuple
+from records.digests import keyed
 from records.needs import MANIFEST_NAME, File, Layer, Needs
 from records.submitter import NEARBY_NAME
 
@@ -189,6 +191,10 @@ class Snapshot:
         self.in_place: InputsInPlace | None = None  # the files that are not copied
         self.unnamed: Container[str] = ()  # among the shared paths ...
         self.nearby: File | None = None  # ... and their manifest, once it is stored
+        self.key = b""  # for their versions
+        # A file that has changed since may be an earlier step's result, or the user's
+        # edit of one. A worker tells them apart by the plain digest; see layout.py.
+        self.chain_began_ns = NUMBER_MAX
         self._contents = contents
         self._top = top
         self._follow = follow
@@ -391,10 +397,12 @@ class Snapshot:
 
     def _listing_of(self, paths: Sequence[str]) -> Inputs:
         """Store paths as `nearby`, and return a manifest that only lists them."""
-        whole = ManifestWriter()
+        whole = ManifestWriter(key=self.key)
         self.nearby = self._store_manifest(paths, set(), whole)
         writer = ManifestWriter()
         for entry in whole.entries:
+            if entry.digest and entry.time_ns < self.chain_began_ns:
+                entry = entry._replace(digest=keyed(self.key, entry.digest))
             writer.add(entry._replace(offset=NOT_INLINE))
         data = MAGIC + writer.end()
         file = File(NEARBY_NAME, self._contents.keep([data], len(data)), len(data), 0)

@@ -3,6 +3,7 @@
 Each test searches the disks of the other nodes for the bytes.
 """
 
+import hashlib
 import os
 import shutil
 import tempfile
@@ -377,6 +378,26 @@ def test_an_unnamed_file_keeps_its_version(user, place):
     user.check(f"rm -r lib; leoronic_undrain {node.address}; leoronic_wait edited gone")
     user.check(f"leoronic_undrain {user.cluster.worker.address}")
     assert user.check("leoronic_logs edited; leoronic_logs gone") == "1\n22\n"
+
+
+def test_no_checksum_of_an_unnamed_file_leaves_and_resume_still_compares_it(any_user):
+    user = any_user
+    user.check("mkdir sub; echo $secret >pin; echo 7$secret >sub/pin; echo 1 >data")
+    (user.folder / "make.sh").write_text("cat $(echo atad | rev) >$1.out")
+    pins = [(user.folder / name).read_bytes() for name in ("pin", "sub/pin")]
+    user.check(f"leoronic_drain {user.cluster.worker.address}")
+    user.await_ready(user.node)
+    line = "leoronic_map --resume sh make.sh -- a; stat -c %i a.out; cat a.out"
+    first = user.check(line)
+    assert user.check(f"touch data; {line}") == first
+    assert user.check(f"echo 2 >data; {line}").endswith("\n2\n")
+    user.check(
+        "leoronic_add --at +1h --after $(leoronic_add sh make.sh b) sh make.sh c"
+    )
+    user.check(f"leoronic_undrain {user.cluster.worker.address}")
+    settle(user)
+    for user.secret in (hashlib.sha256(pin).hexdigest() for pin in pins):
+        assert user.leaks() == []
 
 
 def test_an_unnamed_file_keeps_its_version_through_a_restart_of_its_ghost(
