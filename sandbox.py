@@ -454,8 +454,7 @@ class Sandbox:
         batch.shares_mounts = task.shares_mounts
         run.capture.out.sought = os.fsencode(task.stray_path)
         batch.execution = self.supervisor.execute(slot, batch.changed.set)
-        if task.on_question is not None:
-            batch.execution.on_question = task.on_question
+        batch.execution.observer = task.observer
         fetched_s = batch.way.fetching_s()
         batch.execution.fetching_s = lambda: batch.way.fetching_s() - fetched_s
         self._set_memory_rules(batch.execution, run.record)

@@ -9,7 +9,7 @@ No other module of a node uses ctypes or ioctl.
     file_locks       whether a file is locked for writing
     fuse             the messages of the FUSE protocol
     heap             returning free memory to the kernel
-    inotify          noticing what happens to files
+    inotify        * noticing what happens to files
     listeners        the sockets that wait for connections
     load             counters of the processor, memory, disk and network
     mounts           the mounted file systems, and where they come from

@@ -18,10 +18,13 @@ from node.kernel.resources import read_kernel_file
 FOR_READING = struct.pack("h62x", fcntl.F_RDLCK)
 
 
-def is_locked_for_writing(path: str, status: os.stat_result) -> bool:
-    """Return whether a path has an exclusive flock or POSIX lock. Raises OSError."""
+def is_locked_for_writing(path: str, status: os.stat_result, ours: bytes) -> bool:
+    """Return whether a path has an exclusive flock or POSIX lock. Raises OSError.
+
+    `ours` comes from `own_locks`. Closing any descriptor of those would release them.
+    """
     is_plain = stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode)
-    if not is_plain or _is_locked_by_us(status):
+    if not is_plain or b":%d " % status.st_ino in ours:
         return False
     fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
     try:
@@ -40,9 +43,8 @@ def _excludes_readers(fd: int) -> bool:
     return bool(kind != fcntl.F_UNLCK)
 
 
-def _is_locked_by_us(status: os.stat_result) -> bool:
-    """Closing any descriptor of a file would release this process's POSIX locks."""
-    ending = b":%d " % status.st_ino
+def own_locks() -> bytes:
+    """Return the kernel's notes on the files on which this process has POSIX locks."""
     fds = os.listdir("/proc/self/fd")
     notes = (read_kernel_file(f"/proc/self/fdinfo/{n}") for n in fds)
-    return any(b" POSIX " in note and ending in note for note in notes)
+    return b"".join(note for note in notes if b" POSIX " in note)

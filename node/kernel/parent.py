@@ -17,6 +17,7 @@ Replies are lines:
     unrenamed PATH          its view has refused a rename; see rename_filter.py
     interrupted             a signal has ended one of its held system calls
     asks QUESTION           with a pipe for the answer; see question_filter.py
+    opened PATH...          in hex: files in its view's watched folders, each once
     breach REASON           a sealed copy must be killed; see node/view/seal/
     disturbed REASON        the same, but another copy may well succeed
     signal NUMBER           this process received a signal while the task ran
@@ -77,6 +78,15 @@ if TYPE_CHECKING:
 
         def close(self) -> None: ...
 
+    class ViewWatch(Protocol):
+        """The class OpenWatch of node/kernel/inotify.py."""
+
+        fd: int
+
+        def begin(self, folders: list[str]) -> None: ...
+
+        def take_opened(self) -> list[str]: ...
+
     class ViewRenamer(Protocol):
         """The class Renamer of node/kernel/rename_filter.py."""
 
@@ -93,7 +103,7 @@ if TYPE_CHECKING:
     Sources = list[tuple[str, str]]  # novm; names of modules, and their texts
     Sealing = tuple[Sources, str]  # novm
     Words = list[str]  # novm
-    View = tuple[Sources, int, str, list[Words], Words, Sealing | None]  # novm
+    View = tuple[Sources, int, str, list[Words], Words, Words, Sealing | None]  # novm
     Task = tuple[bytes, Environ, bool]  # novm; and whether it is plain words
     Tasks = list[Task]  # novm
 
@@ -263,6 +273,14 @@ def _load(sources: Sources) -> ModuleType:
     return module
 
 
+def _open_watch(source: tuple[str, str]) -> ViewWatch | None:
+    try:
+        watch: ViewWatch = _load([source]).OpenWatch()
+    except OSError:  # The user has too many.
+        return None
+    return watch
+
+
 def _bytes_in(pipe: int) -> int:
     return int.from_bytes(fcntl.ioctl(pipe, termios.FIONREAD, bytes(4)), sys.byteorder)
 
@@ -297,6 +315,7 @@ class Parent:
         self._shell = 0  # the pid of the task's bash, until that has ended
         self._client: ViewEntrance | None = None  # set by the first task in a view
         self._renamer: ViewRenamer | None = None  # set when a task first needs it
+        self._watch: ViewWatch | None = None  # likewise
         self._make_undoer: Callable[..., ViewUndoer] | None = None
         self._status: int | None = None  # of the bash, until that is reported
         self._programs: dict[bytes, str] = {}  # name -> path, in the batch's view
@@ -323,6 +342,11 @@ class Parent:
         rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack("i", pipe)
         self._node.sendmsg([f"asks {question}\n".encode()], [rights])
 
+    def _report_opens(self) -> None:
+        paths = self._watch.take_opened() if self._watch else ()
+        if paths:
+            self._reply([" ".join(["opened", *(os.fsencode(p).hex() for p in paths)])])
+
     def _receive(self) -> tuple[bytes, list[int]]:
         """Wait for a request; return it and its descriptors."""
         space = socket.CMSG_SPACE(struct.calcsize("3i"))
@@ -344,7 +368,7 @@ class Parent:
     def _start(self) -> bool:
         """Wait for a request and start its bash; return whether that worked."""
         request, fds = self._receive()
-        *fields, observer, view, batch = marshal.loads(request)
+        *fields, copy_filter, view, batch = marshal.loads(request)
         tasks, directory, stdin, variables, umask = fields
         os.umask(self._umask if umask is None else umask)
         self._received_signals()  # Earlier ones are not this task's doing.
@@ -363,8 +387,8 @@ class Parent:
             if view:
                 self._start_in_view(tasks, environ, fds, directory, view, batch)
             else:
-                if observer and self._renamer is None:
-                    self._observe(observer)
+                if copy_filter and self._renamer is None:
+                    self._observe(copy_filter)
                 self._spawn(tasks[0], environ, fds)
         except (OSError, ValueError) as error:
             self._abandon()
@@ -425,12 +449,14 @@ class Parent:
         batch: tuple[object, ...] | None,
     ) -> None:
         """Start bash in a view, or report that the view cannot be entered."""
-        sources, server, scratch, steps, overlays, sealing = view
-        (_, client_source), *filter_sources = sources
+        sources, server, scratch, steps, overlays, watched, sealing = view
+        (_, client_source), watch_source, *filter_sources = sources
         undoer: ViewUndoer | None = None
 
         def start(root: str) -> None:
             environ[b"LEORONIC_VIEW_ROOT"] = root.encode()
+            if self._watch is not None:
+                self._watch.begin(watched)
             if self._renamer is not None:
                 self._renamer.begin(overlays)
             if batch is None or undoer is None:
@@ -440,6 +466,9 @@ class Parent:
 
         try:
             client = self._client_of(server, client_source)
+            self._watch = self._watch or (
+                _open_watch(watch_source) if watched else None
+            )
             if sealing:
                 self._seal(sealing, environ)
             elif overlays and self._renamer is None:
@@ -516,6 +545,7 @@ class Parent:
                 is_quick &= max(sizes) <= QUICK_BYTES_MAX and printed < BATCH_BYTES_MAX
                 has_written = undoer.undo(f"left-{number}") if is_quick else None
                 if has_written is None:
+                    self._report_opens()
                     rights = socket.SOL_SOCKET, socket.SCM_RIGHTS
                     line = b"watch %r %r\n" % (at, began)
                     self._node.sendmsg([line], [(*rights, DESCRIPTORS.pack(*readers))])
@@ -534,6 +564,7 @@ class Parent:
         while True:
             ready = select.select([leash, self._signals], [], [], FULL_LOOK_S)[0]
             if not ready and select.select([], writers, [], 0)[1] == writers:
+                self._report_opens()
                 continue
             if ready != [self._signals]:
                 return False
@@ -554,6 +585,7 @@ class Parent:
         """Report on the task until this process has no child left."""
         while True:
             has_children = self._look()
+            self._report_opens()
             lines = ["signal %d" % number for number in self._unreported[:1]]
             if self._renamer is not None and not has_children:
                 lines += self._renamer.end()
@@ -569,10 +601,16 @@ class Parent:
             self._reply(lines)
             if not has_children:
                 return
-            # The node sends nothing during a task, so readable means closed.
-            node = self._node.fileno()
-            if node in select.select([node, self._signals], [], [])[0]:
-                raise EOFError
+            self._await_news()
+
+    def _await_news(self) -> None:
+        urgent = [self._node.fileno(), self._signals]
+        opens = [self._watch.fd] if self._watch else []
+        if select.select(urgent + opens, [], [])[0] == opens:  # More may follow.
+            select.select(urgent, [], [], FULL_LOOK_S)
+        # The node sends nothing during a task, so readable means closed.
+        if select.select(urgent[:1], [], [], 0)[0]:
+            raise EOFError
 
     def _look(self) -> bool:
         """Note signals and the end of bash; return whether any child is left."""

@@ -6,7 +6,7 @@ A held call becomes a *question*, which node/runs/questions.py answers:
     tcp PID HOST PORT     it connects, or sends a datagram (udp)
     unix PID NAME         the same for a socket file, or an abstract name
     hidden PID            it does one of these, but its memory may not be read
-    lock PID PATH FILE    it takes a lock, or tests for one; FILE is DEVICE:INODE
+    lock PID PATH FILE    it calls flock, or waits for a lock; FILE is DEVICE:INODE
     room PID              it reserves more room in its view than the disk has
     set-id PID PATH       it starts such a program; see copy_filter.py
 
@@ -71,7 +71,8 @@ CONNECTING = "connect", "sendto", "socketcall"
 IN_A_VIEW = (*CONNECTING, "flock", "fcntl", "fallocate")
 IS_WIDE = 0x80000000  # in an audit number
 SOCKET_CALLS = {3: "connect", 11: "sendto"}
-LOCK_COMMANDS = 5, 6, 7, 12, 13, 14, 36, 37, 38  # F_GETLK, F_SETLK and their variants
+# F_SETLKW and its variants. SQLite makes four calls of F_SETLK for each query.
+LOCK_COMMANDS = 7, 14, 38
 # The position of an argument, some values, and whether these are the ones to hold.
 HELD_WITH = {
     "sendto": (5, (0,), False),

@@ -24,7 +24,7 @@ from node.kernel import resources
 from node.kernel.processes import Process, send_signal, signal_name
 from node.loop import clock
 from node.running.consumers import Consumers
-from node.running.interfaces import CallQuestion
+from node.running.interfaces import CallQuestion, RunObserver
 from node.running.slots import Slot
 from records.ended import OUT_OF_MEMORY, TIMED_OUT
 
@@ -64,7 +64,7 @@ class Execution:
         self.may_lack_a_rename = False  # because a signal has interrupted one
         self.breach = ""  # the outside effect that a sealed copy was about to have
         self.disturbance = ""  # any other reason why the seal has stopped it
-        self.on_question: Callable[[CallQuestion], None] = lambda each: each.answer(0)
+        self.observer: RunObserver | None = None
         self.connected: set[int] = set()  # the batch's tasks that have used a server
         self.exit: int | None = None  # set when bash has ended
         self.cause = ""  # why it failed, if not by its own exit code
@@ -130,14 +130,12 @@ class Execution:
             self.unrenamed = rest
         elif kind == "interrupted":
             self.may_lack_a_rename = True
-        elif kind == "breach":
-            self.breach = rest
-            self.abort(rest)
-        elif kind == "disturbed":
-            self.disturbance = rest
-            self.abort(rest)
+        elif kind in ("breach", "disturbed"):
+            self._on_seal(kind, rest)
         elif kind == "asks":
             self._ask(*rest.split())
+        elif kind == "opened":
+            self._on_opened(rest.split())
         elif kind == "watch":
             self.at, started_at = map(float, rest.split())
             self._started_at = min(started_at, self.paused_at or started_at)
@@ -147,6 +145,17 @@ class Execution:
             self.on_parent_signalled(int(rest))
         else:
             self._on_end(rest)
+
+    def _on_seal(self, kind: str, why: str) -> None:
+        if kind == "breach":
+            self.breach = why
+        else:
+            self.disturbance = why
+        self.abort(why)
+
+    def _on_opened(self, paths: Sequence[str]) -> None:
+        if self.observer is not None:
+            self.observer.on_opened([os.fsdecode(bytes.fromhex(p)) for p in paths])
 
     def _on_end(self, usage: str) -> None:
         *status, cpu_s, peak_bytes = usage.split()
@@ -167,7 +176,9 @@ class Execution:
 
         note = partial(self.connected.add, len(self.quick_ends))
         since_ns = int((self.at - TICK_S) * 1e9)
-        self.on_question(CallQuestion(kind, int(pid), words, since_ns, answer, note))
+        if self.observer is None:
+            return answer(0)
+        self.observer.take(CallQuestion(kind, int(pid), words, since_ns, answer, note))
 
     def on_parent_signalled(self, number: int) -> None:
         """Fail the task because its parent process received a signal."""

@@ -50,6 +50,16 @@ class CallQuestion(NamedTuple):
     on_connected: Callable[[], None]  # notes that its run uses a server
 
 
+class RunObserver(Protocol):
+    """Judges what a run's parent process reports; see node/runs/questions.py."""
+
+    def take(self, question: CallQuestion) -> None:
+        """Answer a question."""
+
+    def on_opened(self, paths: Sequence[str]) -> None:
+        """Learn of files that the run has opened, by the caller's absolute paths."""
+
+
 class SlotBinding(NamedTuple):
     """What a slot can never undo once it has entered a view, or got a filter."""
 
@@ -64,11 +74,12 @@ UNBOUND = SlotBinding()
 class ViewEntry(NamedTuple):
     """How a task's bash gets into its view; see node/kernel/namespaces.py."""
 
-    sources: list[tuple[str, str]]  # namespaces.py, then the filter's modules, by name
+    sources: list[tuple[str, str]]  # by name: namespaces, inotify, and the filter's
     server: int  # the pid of the view's server
     scratch: str  # the directory in which the steps begin
     steps: list[list[str]]
     overlays: list[str]  # their final mount points; empty if renames are not filtered
+    watched: list[str]  # the folders in which it is noticed that a file is opened
     way: Way
     undoing: Undoing | None = None  # if further tasks follow
     sealing: Sealing | None = None
@@ -103,15 +114,15 @@ class PreparedRun(NamedTuple):
     tools: Container[str] = ()  # programs that those may start without a bash
     shares_mounts: bool = False  # It may write straight to its caller's files.
     stray_path: str = ""  # It is void if it prints this name of its workspace.
-    observer: Sequence[tuple[str, str]] = ()  # without a view: copy_filter's modules
-    on_question: Callable[[CallQuestion], None] | None = None
+    copy_filter: Sequence[tuple[str, str]] = ()  # its modules, for a run without a view
+    observer: RunObserver | None = None
 
     @property
     def binding(self) -> SlotBinding:
         """The binding that a slot has once it has started this run."""
         view = self.view
         if view is None:
-            return SlotBinding(has_filter=bool(self.observer))
+            return SlotBinding(has_filter=bool(self.copy_filter))
         return SlotBinding(view.server, bool(view.overlays), view.sealing is not None)
 
 

@@ -23,7 +23,7 @@ LENGTH, DESCRIPTORS = struct.Struct("I"), struct.Struct("2i")  # as in parent.py
 MARSHAL_VERSION = 4  # every Python since 3.4 reads it
 READ_BYTES = 1 << 16
 REPLIES = "refused unmounted unrenamed interrupted breach disturbed asks".split()
-REPLIES += "watch signal exited gone".split()
+REPLIES += "opened watch signal exited gone".split()
 PLAIN_WORDS = re.compile(r"[-+,./0-9:=@A-Z_a-z ]+")  # Bash gives these no meaning.
 CODEC = sys.getfilesystemencoding(), sys.getfilesystemencodeerrors()  # as in fsencode
 
@@ -118,13 +118,13 @@ class Slot:
         if task.view is not None:
             sealing = task.view.sealing
             seal = None if sealing is None else (sealing.modules, sealing.plan)
-            view = *task.view[:5], seal  # marshal accepts only plain tuples.
+            view = *task.view[:6], seal  # marshal accepts only plain tuples.
             if task.followers:
                 batch = is_merged, *(task.view.undoing or ())
         self.quick_ends = []
         self.binding = self.binding if task.binding == UNBOUND else task.binding
         request = marshal.dumps(
-            (*fields, list(task.observer), view, batch), MARSHAL_VERSION
+            (*fields, list(task.copy_filter), view, batch), MARSHAL_VERSION
         )
         request = LENGTH.pack(len(request)) + request
         fds = [task.stdin, *outputs] if isinstance(task.stdin, int) else outputs

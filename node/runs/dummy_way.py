@@ -194,9 +194,8 @@ class DummyWay:
         """Take note of the dummies that have been used, and of the opened inputs."""
         dummies = self._directory.slot.workspace.dummies
         self._on_used(dummies.tripped())
-        opened = dummies.take_opened()
-        if opened:
-            self._questions.on_opened(opened)
+        top = self._job.index.scope.directory
+        self._questions.on_opened([child_of(top, p) for p in dummies.take_opened()])
 
     def _on_used(self, path: str) -> None:
         job = self._job

@@ -12,7 +12,7 @@ Everything here may block, so it runs in a thread.
 from __future__ import annotations
 
 from collections import ChainMap
-from typing import Mapping, Sequence
+from typing import Iterable, Mapping, Sequence
 
 from node.contents.manifest import Entry, Kind, Manifest
 from node.contents.repositories import is_store
@@ -60,6 +60,11 @@ def may_follow(first: Record, other: Record) -> bool:
     )
 
 
+def folders_of(paths: Iterable[str]) -> set[str]:
+    """Return the folders that some relative paths are in; '' is the top."""
+    return {path.rpartition("/")[0] for path in paths}
+
+
 def _suits(entries: Mapping[str, Entry]) -> bool:
     """Return whether inputs can be in a layer: none needs a lasting inode number."""
     return not any(
@@ -80,6 +85,7 @@ class InputLayers:
         self.tasks = tasks
         self.paths: list[str] = []  # of the layers, the highest first
         self.entries: Mapping[str, Entry] = {}
+        self.folders: set[str] = set()  # in which those are
         self.lent: dict[str, Entry] = {}
         self.originals: list[Entry] = []  # see LowerLayer
         self._directory = directory
@@ -140,6 +146,10 @@ class InputLayers:
             self.lent.update(layer.directory.lent)
             self.originals += layer.originals
         self.entries = ChainMap(slot.own.entries, shared.entries)
+        known = self._job.layer_folders
+        if self._digest not in known:
+            known[self._digest] = folders_of(shared.entries)
+        self.folders = known[self._digest] | folders_of(slot.own.entries)
 
     def _build_shared(self, layer: SharedLayer, lends_all: bool) -> None:
         layout = Layout()

@@ -14,8 +14,9 @@ caller does not answer. A task that has asked for this machine or its programs u
 servers, as if it were at home. A view or a copy hides the socket files of its
 directory, even at home, so those need a direct run.
 
-A task locks its own copy of a file. So it is void if the original is locked for
-writing. A caller that does not answer is taken to be switched off, and to hold no lock.
+A task uses its own copy of a file. So it is void if the original is locked for writing
+when it first opens or locks that. It goes on while an opened file is checked. A caller
+that does not answer is taken to be switched off, and to hold no lock.
 """
 
 from __future__ import annotations
@@ -38,11 +39,12 @@ from node.view.places import cache_around, child_of, is_within
 from node.view.view_frames import Head
 from node.view.worker.known_jobs import KnownJob
 from records.compat import NamedTuple
-from records.ended import OUT_OF_ROOM, Lack
+from records.ended import OUT_OF_ROOM, Lack, Void
 from records.record import Record
 from records.ways import Way, asks_for_nodes_programs
 
 PROCEED = 0
+CHECKED_MAX = 1000  # files in one request
 RETRY_S = 1.0  # between two requests to a caller that does not answer
 FOR_A_PORT = ". To use other machines, write your machine's address"
 # Each module imports only those before it.
@@ -80,6 +82,10 @@ class Questions:
         self._way = way
         self._recorder = recorder
         self._open: list[LoopFuture[None]] = []
+        self.locked: Void | None = None  # It may concern any of the batch's runs.
+        self.checked: LoopFuture[None] = LoopFuture()  # all files opened so far
+        self.checked.resolve(None)
+        self._opened: list[str] = []
         self._workspace = ""  # of a copy
         self._keeps_servers = job.is_local or way is Way.LOCAL or _asks_for_node(record)
 
@@ -97,22 +103,18 @@ class Questions:
             return task
         self._workspace = task.directory
         self._keeps_servers |= is_untrusted
-        return task._replace(observer=COPY_FILTER, on_question=self.take)
+        return task._replace(copy_filter=COPY_FILTER, observer=self)
 
     def take(self, question: CallQuestion) -> None:
         """Answer a question, or close it once its run is void."""
         spawn(self._answer(question, self._begin()))
 
-    def on_opened(self, names: Sequence[str]) -> None:
-        """Check the originals of some files that a run without a view has opened."""
-
-        async def check(done: LoopFuture[None]) -> None:
-            try:
-                await self._check_locks(self._job.index.scope.directory, names)
-            finally:
-                done.resolve(None)
-
-        spawn(check(self._begin()))
+    def on_opened(self, paths: Sequence[str]) -> None:
+        """Check the originals of some files that a run has opened."""
+        self._opened += filter(self._job.index.scope.may_be_locked, paths)
+        if self._opened and self.checked.is_done:
+            self.checked = self._begin()
+            spawn(self._check_opened())
 
     async def settled(self) -> None:
         """Wait until the recorder knows all that the questions so far reveal."""
@@ -148,11 +150,10 @@ class Questions:
             self._recorder.note(RUNS_SET_ID + os.fsdecode(subject), Lack.SERVER)
             return PROCEED
         if question.kind == "lock":
-            if self._is_copy(os.fsdecode(subject)):
-                folder, name = os.path.split(os.fsdecode(subject))
-                await self._check_locks(
-                    folder, [name], f"{boot_id()} {question.words[1]}"
-                )
+            path = os.fsdecode(subject)
+            if self._is_copy(path):
+                own = f"{boot_id()} {question.words[1]}"
+                await self._check_locks(os.path.dirname(path), [path], own)
             return PROCEED
         parent = self._recorder.parent_pid
         if question.kind == "unix":
@@ -226,15 +227,32 @@ class Questions:
         is_callers = self._way is Way.FULL or is_within(path, scope.directory)
         return is_callers and path[0] == "/" and not cache_around(path, scope.home)
 
-    async def _check_locks(
-        self, folder: str, names: Sequence[str], own: str = ""
-    ) -> None:
-        request: Head = {"ask": "locks", "path": folder, "names": names, "own": own}
+    async def _check_opened(self) -> None:
+        """Ask about them all, one request at a time."""
+        top = self._job.index.scope.directory
+        try:
+            while self._opened and self.locked is None:
+                paths = self._opened[:CHECKED_MAX]
+                del self._opened[:CHECKED_MAX]
+                # The directory of a nested job is on another node than the rest.
+                await self._check_locks(top, [p for p in paths if is_within(p, top)])
+                await self._check_locks(
+                    "/", [p for p in paths if not is_within(p, top)]
+                )
+        finally:
+            self.checked.resolve(None)
+
+    async def _check_locks(self, top: str, paths: Sequence[str], own: str = "") -> None:
+        if not paths:
+            return
+        names = [path[len(top) :].lstrip("/") for path in paths]
+        request: Head = {"ask": "locks", "path": top, "names": names, "own": own}
         head, _ = await self._job.ask(request)
         if head.get("locked"):
-            path = child_of(folder, str(head["locked"]))
+            path = child_of(top, str(head["locked"]))
             shown = self._job.index.scope.shown_path(path)
-            self._recorder.note(f"it uses {shown}, which is locked", Lack.DIRECT)
+            self.locked = Void(Lack.DIRECT, f"it uses {shown}, which is locked")
+            self._recorder.note(self.locked.what, self.locked.kind)
 
 
 def _at_port(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from contextlib import suppress
-from typing import TYPE_CHECKING, Callable, Mapping
+from typing import TYPE_CHECKING, Callable, Mapping, Sequence
 
 from node.contents.manifest import Entry
 from node.running.interfaces import UNMOUNTED, FinishedRun, GrantedRun, LackRecorder
@@ -71,6 +71,7 @@ class ViewSession:
             submitter and (submitter.is_tools_only or submitter.is_pool)
         )
         self.is_unsent_result: Callable[[str], bool] = lambda path: False
+        self.on_opened: Callable[[Sequence[str]], None] = lambda paths: None
         self.in_parts: Mapping[str, Entry] = {}  # the divisible inputs not stored here
         self.sent_begin: SentBegin | None = None  # while the server knows this batch
         is_served = self.way is Way.FULL and "caller" in self.grant

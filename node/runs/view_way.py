@@ -27,7 +27,7 @@ from node.running.interfaces import (
     ViewEntry,
 )
 from node.runs import view_limits
-from node.runs.input_layers import InputLayers, may_follow
+from node.runs.input_layers import InputLayers, folders_of, may_follow
 from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of, void_by_partial
 from node.runs.left_on_node import LeftOnNode
 from node.runs.lent_inputs import LentInputs
@@ -36,7 +36,7 @@ from node.runs.questions import FILTER, Questions
 from node.runs.sealing import sealing_for
 from node.runs.view_session import ViewReport, ViewSession
 from node.view.directory_index import Scope
-from node.view.places import is_within
+from node.view.places import child_of, is_within
 from node.view.worker import lending
 from node.view.worker.view_keeper import ViewKeeper
 from node.view.writes import upper_layers
@@ -61,9 +61,11 @@ ROOT_SCRATCH = "root", "root-work"
 BATCH_GROWTH = 8  # A batch that was used up lets the next be this many times as long.
 # If a call without a label has more inputs than this, all of them are lent.
 LENT_FROM = 200
+WATCHED_MAX = 1000  # folders of inputs; an old kernel allows a user 8,192 watches
 
 # The code that a task's parent process needs to mount the view, and to reset it.
-SOURCES = [*program.modules_of("node/kernel/namespaces.py"), *FILTER]
+SOURCES = program.modules_of("node/kernel/namespaces.py", "node/kernel/inotify.py")
+SOURCES += FILTER
 UNDOING = program.source_of("node/view/writes/undoing.py")
 
 
@@ -87,6 +89,7 @@ class ViewWay:
         self._earlier = NO_RESULTS.latest  # the results of earlier tasks
         self._lowers: list[str] = []  # of the directory, the highest first
         self._lower_root = ""
+        self._input_folders: list[str] = []
         self._left_on_node = LeftOnNode({})
         self._state = views.state_directory
         self._has_dropped = False
@@ -127,7 +130,7 @@ class ViewWay:
         self._questions = Questions(
             directory.files.loop, session.job, self._record, self._way, self._recorder
         )
-        view = self._entry(plan, self._lent)
+        view = self._entry(plan, self._lent, self._questions)
         if "sealed" in session.grant:
             sealing = await directory.slot.thread.submit(
                 sealing_for,
@@ -137,7 +140,7 @@ class ViewWay:
                 "TMPDIR" not in task.variables,
             )
             view = view._replace(sealing=sealing)
-        return self._in_view(task, view)._replace(on_question=self._questions.take)
+        return self._in_view(task, view)._replace(observer=self._questions)
 
     async def _check_lent(self, lent: LentInputs, shown: str) -> None:
         """Check the lent inputs before the first run, and void it if one changed."""
@@ -212,13 +215,18 @@ class ViewWay:
         if self._layers is not None:
             self._layers.build(self._lends_all)
         directory.build(layout)
+        folders = folders_of(["", *layout.items, *layout.lent])
+        folders |= self._layers.folders if self._layers else set()
+        self._input_folders = sorted(folders, key=len)[:WATCHED_MAX]
         workspace.set_top_mode(index.mode | 0o700)
         if is_full:
             self._outside.build(f"{scratch}/outside", directory.is_cancelled)
         if not self._earlier:
             upper_layers.seal_complete(workspace.path, workspace.placed, index)
 
-    def _entry(self, plan: BeginAnswer, lent: LentInputs) -> ViewEntry:
+    def _entry(
+        self, plan: BeginAnswer, lent: LentInputs, questions: Questions
+    ) -> ViewEntry:
         """Return the steps that mount the view."""
         session = self._session
         slot = self._directory.slot
@@ -245,14 +253,21 @@ class ViewWay:
         denials = through + plan["denials"]
         undoing = Undoing(UNDOING, upper, self._lowers, outside, denials)
         overlays = [".", "/"] if machine else ["."]
+        top = session.job.index.scope.directory
+        watched = [child_of(top, folder) for folder in self._input_folders]
+        watched += plan["watched"]
         if submitter and submitter.is_pool:
             overlays = []  # The rename filter would hide renames from its monitor.
+            watched = []
+        else:
+            session.on_opened = questions.on_opened
         return ViewEntry(
             SOURCES,
             session.server.pid,
             slot.folder,
             steps,
             overlays,
+            watched,
             self._way,
             undoing,
         )
@@ -301,18 +316,20 @@ class ViewWay:
         is_over = runs[-1].is_last
         report = ViewReport()
         unanswered = None
-        if is_over and self._questions is not None:
-            await self._questions.settled()
         try:
             if session.sent_begin is not None:
                 has_succeeded = any(run.has_succeeded and run.is_wanted for run in runs)
                 report = await session.report_end(has_succeeded)
         except OSError:
             unanswered = session.void_by_silence()
+        questions = self._questions
+        if questions is not None:  # The server's answer has followed its last news.
+            await (questions.settled() if is_over else questions.checked)
+        of_all = unanswered or (questions.locked if questions else None)
         noted = self._recorder.void
         if noted and noted.kind is Lack.MOUNT and unanswered:
             noted = None  # No view can be mounted from a server that is dying.
-        voids = [(noted if run.is_last else None) or unanswered for run in runs]
+        voids = [(noted if run.is_last else None) or of_all for run in runs]
 
         def capture_all() -> list[CollectedRun]:
             return list(map(self._capture, runs, voids))

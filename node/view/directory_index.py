@@ -86,6 +86,11 @@ class Scope(NamedTuple):
         is_setting = places.is_hidden_in(path, self.home) or self.is_cache(path)
         return not (is_setting or self.is_program(path))
 
+    def may_be_locked(self, path: str) -> bool:
+        """Return whether a lock on a file could matter to a task that opens it."""
+        is_installed = self.is_program(path) and not places.is_within(path, "/var")
+        return not (is_installed or self.is_cache(path))
+
     def scratch_in_code(self) -> list[str]:
         """Return paths in /tmp that only code spells out. The add warns of others."""
         scratch = (p for p in self.spelled if places.is_within_any(p, places.SCRATCH))

@@ -83,6 +83,8 @@ class BeginAnswer(TypedDict):
     directory: str  # where the mirror of the job's directory is mounted
     machine: str  # where the mirror of the caller's machine is mounted, or ''
     denials: str  # a file that grows by one byte with each denial; see undoing.py
+    # Folders with used files. The kernel has those cached, so a run must watch them.
+    watched: Sequence[str]
 
 
 class LendRequest(TypedDict):
@@ -231,6 +233,14 @@ class DenialAnnouncement(TypedDict):
     number: int
 
 
+@final
+class UseAnnouncement(TypedDict):
+    """Names a file that may be locked, when a process is the first to use it."""
+
+    used: str
+    pids: Sequence[int]  # as for a denial
+
+
 # --- requests to the caller, which the node passes on ---------------------------------
 
 
@@ -258,5 +268,5 @@ NodeMessage = Union[NodeRequest, PingRequest, LeaveAnnouncement, Hint, CallerAns
 TraceAnswer = Union[TraceGapsAnswer, TraceCostAnswer, TraceStepAnswer, ErrorAnswer]
 ServerAnswer = Union[BeginAnswer, EndAnswer, TraceAnswer, EmptyAnswer]
 ServerEvent = Union[
-    WaitingAnnouncement, DenialAnnouncement, CallerRequest
+    WaitingAnnouncement, DenialAnnouncement, UseAnnouncement, CallerRequest
 ]  # for CallersView

@@ -20,6 +20,7 @@ from node.view.server.mirror_requests import MirrorRequests
 from node.view.view_frames import Head
 
 COMPARISONS_MAX = 5  # of a file whose status keeps changing
+WATCHED_MAX = 64  # folders; each costs every batch a watch
 REPORTED_MAX = 1000  # files in one request
 REPORTED_SPANS_MAX = 64  # of one file; each run that adds one reports them all
 
@@ -40,6 +41,19 @@ class MirrorReads:
         self._used_files: set[str] = set()  # since `add_use_to`
         self._served_bytes: Counter[str] = Counter()  # of inputs, with repeated reads
         self.successors: dict[str, FileRow] = {}  # read in place of the listed version
+        self.watched: dict[str, None] = {}  # folders of used files; the latest last
+        self._lockable: dict[str, bool] = {}  # by used file
+
+    def note_use(self, path: str) -> bool:
+        """Return whether this use of a file is the first, and a lock would matter."""
+        if path in self._lockable:
+            return False
+        self._lockable[path] = self._requests.source.scope.may_be_locked(path)
+        if self._lockable[path]:
+            self.watched[parent_of(path)] = self.watched.pop(parent_of(path), None)
+            if len(self.watched) > WATCHED_MAX:
+                del self.watched[next(iter(self.watched))]
+        return self._lockable[path]
 
     def note_bytes(self, path: str, row: FileRow, offset: int, data: bytes) -> None:
         """Note that the kernel has got these bytes of a file."""
@@ -163,4 +177,5 @@ class MirrorReads:
         """Forget the files at or below these paths."""
         remove_below(tops, self.files, self.served, self.touched)
         remove_below(tops, self.successors, self._unreported)
+        remove_below(tops, self.watched, self._lockable)
         self._used_files.intersection_update(self.touched)

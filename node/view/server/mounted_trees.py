@@ -104,6 +104,7 @@ class MountedTrees:
     """One FUSE file system, which shows several mirrors to the kernel.
 
     `on_denied` gets a mirror, the denial, the thread's id, and what to call later.
+    `on_used` gets a mirror, a file that is being used, and the thread's id or 0.
     """
 
     def __init__(
@@ -111,9 +112,11 @@ class MountedTrees:
         point: str,
         ahead_bytes: int,
         on_denied: Callable[[Mirror, Denied, int, OnVerdict], bool],
+        on_used: Callable[[Mirror, str, int], None],
     ) -> None:
         self._point = point
         self._on_denied = on_denied
+        self._on_used = on_used
         self._ahead_bytes = ahead_bytes
         self._owner = os.geteuid(), os.getegid()
         self._tops: dict[str, int] = {}  # by name
@@ -271,12 +274,13 @@ class MountedTrees:
 
     def _answer_about(self, inode: Inode, request: KernelRequest) -> bytes | int:
         if request.opcode == Opcode.READ:
+            self._on_used(inode.tree.mirror, inode.path, request.thread)
             return _read(inode, request.first, request.second)
         tree, path, row, callers = inode
         if request.opcode == Opcode.STATFS:
             return fuse.disk_status()
         if request.opcode == Opcode.LOOKUP:
-            return self._look_up(tree, places.child_of(path, request.name))
+            return self._look_up(tree, path, request)
         if request.opcode == Opcode.GETATTR:
             return fuse.status(row, self._owner_of(inode))
         if request.opcode == Opcode.READLINK:
@@ -324,12 +328,17 @@ class MountedTrees:
             return errno.ENOENT
         return b"" if request.opcode == Opcode.READDIR else errno.ENOSYS
 
-    def _look_up(self, tree: ShownTree, path: str) -> bytes:
+    def _look_up(self, tree: ShownTree, folder: str, request: KernelRequest) -> bytes:
+        path = places.child_of(folder, request.name)
         row = tree.mirror.row(path)
         if row is None:
             return fuse.entry(0, None, self._owner)
         if row == GONE:
             raise Denied(CHANGED, path)
+        # An empty file is never read. After a listing, `ls -l` may be all that asks.
+        if row.is_file and not row.size:
+            is_listed = folder in tree.mirror.names.listed
+            self._on_used(tree.mirror, path, 0 if is_listed else request.thread)
         inode = Inode(tree, path, self._shown(tree, path, row), row)
         return fuse.entry(self._number(inode), inode.row, self._owner_of(inode))
 

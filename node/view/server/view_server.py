@@ -184,9 +184,10 @@ class ViewServer:
         # This file grows with each denial, which undoing.py can see.
         self._denials = open(f"{stage}/denials", "ab", 0)
         self.planner = MountPlanner(own, stage)
-        self._data = MountedTrees(f"{stage}/trees", CHUNK_BYTES, self._on_denied)
+        handlers = self._on_denied, self._on_used
+        self._data = MountedTrees(f"{stage}/trees", CHUNK_BYTES, *handlers)
         window = WINDOW_PAGES * PAGE_BYTES
-        self._programs = MountedTrees(f"{stage}/programs", window, self._on_denied)
+        self._programs = MountedTrees(f"{stage}/programs", window, *handlers)
         self._mounts = (self._data, self._programs)
         self._packs = PackedPages()
         self._files = OpenFiles()
@@ -303,6 +304,10 @@ class ViewServer:
         self._requests[number] = on_answer
         self._send({"request": request, "number": number, "job": job})
 
+    def _on_used(self, mirror: Mirror, path: str, thread: int) -> None:
+        if mirror.reads.note_use(path):
+            self._send({"used": path, "pids": _ancestry(thread)})
+
     def _on_denied(
         self, mirror: Mirror, denial: Denied, thread: int, then: OnVerdict
     ) -> bool:
@@ -361,6 +366,7 @@ class ViewServer:
             "directory": job.directory,
             "machine": job.machine.path if job.machine else "",
             "denials": self._denials.name,
+            "watched": [f for mirror in job.mirrors for f in mirror.reads.watched],
         }
         self._answer(request_id, answer)
 

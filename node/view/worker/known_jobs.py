@@ -60,6 +60,7 @@ class KnownJob:
         self.written: set[str] = set()  # lent inputs that its tasks here have touched
         self.rewrites_files = False  # Its tasks write into several existing files.
         self.suits_layers: dict[str, bool] = {}  # by manifest; see input_layers.py
+        self.layer_folders: dict[str, set[str]] = {}  # likewise
         self.batch_length = BATCH_FIRST  # the most tasks that its next batch here gets
         self.small_files: Sequence[File] | None = None  # once they have been fetched
         self.is_local = False  # This node sees the same files as the submitter.

@@ -61,7 +61,7 @@ class SentBegin(NamedTuple):
 
     request: BeginRequest
     answer: LoopFuture[BeginAnswer | ErrorAnswer]
-    denials: int  # how many the server had reported before
+    news: int  # how many denials and used files the server had reported before
     waited_s: float | None = None  # the server's `waited` after its last run
 
 
@@ -71,6 +71,7 @@ class BatchInView(Protocol):
     caller: str  # the lasting id of its submitter
     compiles: bool
     recorder: LackRecorder
+    on_opened: Callable[[Sequence[str]], None]  # has files checked for locks
 
     def belongs_to(self, view_key: str) -> bool:
         """Return whether a key is the server's name for this batch's job."""
@@ -108,7 +109,7 @@ class CallersView:
     """The server for one caller, and its runs.
 
     The `begin` of a run that has ended serves the next run that would ask the same,
-    unless the server has denied anything: a new `begin` may then get a fresh mirror.
+    unless the server has had news: it may then get a fresh mirror, or more to watch.
     """
 
     def __init__(
@@ -120,7 +121,7 @@ class CallersView:
         self.makers: dict[str, TraceMaker] = {}  # by where their jobs are shown
         self.idle_s = IDLE_S
         self._spare: list[SentBegin] = []
-        self._denials = 0
+        self._news = 0
         self._on_end = on_end
         self.mounts_version = mounts_version()
         self.process = parts.servers.start(ids, self._on_message)
@@ -156,11 +157,11 @@ class CallersView:
         if self._spare and self._spare[-1].request == request:
             return self._spare.pop()
         self._leave_spare()
-        return SentBegin(request, self.process.ask(request), self._denials)
+        return SentBegin(request, self.process.ask(request), self._news)
 
     def release(self, sent_begin: SentBegin) -> None:
         """Undo `send_begin`."""
-        if sent_begin.waited_s is not None and sent_begin.denials == self._denials:
+        if sent_begin.waited_s is not None and sent_begin.news == self._news:
             self._spare.append(sent_begin)
         else:
             self._send_leave(sent_begin)
@@ -183,13 +184,21 @@ class CallersView:
         elif "waiting" in event:
             for run in self.runs:
                 run.on_waiting(any(map(run.belongs_to, event["waiting"])))
+        elif "used" in event:
+            self._on_news()
+            for run in list(self.runs):
+                if run.recorder.parent_pid in event["pids"]:
+                    run.on_opened([event["used"]])
         else:
-            self._denials += 1
-            self._leave_spare()
+            self._on_news()
             waits = event["denied"] == AWAY and self._lets_wait(event)
             if not waits and event["pids"] is not None:
                 self._on_denied(event)
             self.process.send_answer(event["number"], {"waits": waits}, b"")
+
+    def _on_news(self) -> None:
+        self._news += 1
+        self._leave_spare()
 
     def _lets_wait(self, denial: DenialAnnouncement) -> bool:
         """Return whether a request is to wait for the caller, for a run that must.

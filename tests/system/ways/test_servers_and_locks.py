@@ -8,7 +8,7 @@ import os
 import socket
 import sqlite3
 import threading
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 
 import pytest
 
@@ -173,7 +173,6 @@ def test_a_lock_that_is_taken_after_the_add_excludes_the_task(caller):
         assert finish(caller, "t") == "busy\n"
 
 
-@in_ways(Way.FULL, Way.LOCAL)
 def test_a_database_that_is_being_written_makes_the_job_direct(caller):
     caller.expect_ways(Way.DIRECT)
     (caller.folder / "read.py").write_text(
@@ -200,6 +199,78 @@ def test_so_does_a_lock_outside_the_directory(caller):
         caller.check("leoronic_add --name t 'flock -n 3 3<../lock || echo busy'")
         await_void(caller, "t", "which is locked")
         assert finish(caller, "t") == "busy\n"
+
+
+TRY_LOCKF = (
+    "python3 -c 'import fcntl, sys; fcntl.lockf(open(sys.argv[1], \"a\"), 6)' "
+    "{} 2>&- && echo free || echo busy"
+)
+
+
+@contextmanager
+def locked(path):
+    with path.open("a") as file:
+        fcntl.lockf(file, fcntl.LOCK_EX)
+        yield
+
+
+@pytest.mark.parametrize(
+    "name, size, line, printed",
+    [
+        ("sent", 2, "wc -c <sent", "2"),
+        ("a/b/large", 5 << 20, "cat a/b/large | wc -c", str(5 << 20)),
+        ("a/unsent", 2 << 20, "head -c1 $(echo tnesnu/a | rev) | wc -c", "1"),
+        ("a/empty", 0, TRY_LOCKF.format("$(echo ytpme/a | rev)"), "busy"),
+    ],
+    ids=["sent", "lent", "unsent", "empty"],
+)
+def test_it_is_enough_to_open_a_locked_file(caller, name, size, line, printed):
+    caller.expect_ways(Way.DIRECT)
+    path = caller.folder / name
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(bytes(size))
+    worker = caller.worker.address
+    caller.check(
+        f'leoronic_drain {worker}; leoronic_add --name t "$L"', env={"L": line}
+    )
+    with locked(path):
+        caller.check(f"leoronic_undrain {worker}")
+        await_void(caller, "t", f"it uses {name}, which is locked")
+        assert finish(caller, "t").strip() == printed
+
+
+@in_ways(Way.FULL)
+@pytest.mark.parametrize("text", ["", "data"], ids=["empty", "data"])
+def test_a_file_outside_is_checked_again_when_it_is_cached(caller, text):
+    caller.expect_ways(Way.FULL, Way.DIRECT)
+    (caller.top / "file").write_text(text)
+    line = "'cat $(echo elif/.. | rev)'"
+    assert caller.check(f"leoronic_run {line}") == text
+    with locked(caller.top / "file"):
+        caller.check(f"leoronic_add --name t {line}")
+        await_void(caller, "t", "file, which is locked")
+        assert finish(caller, "t") == text
+
+
+@in_ways(Way.FULL, Way.LOCAL)
+def test_a_short_task_among_many_does_not_count_if_its_input_is_locked(caller):
+    caller.check("for n in $(seq 100 160); do echo $n >$n; done")
+    with locked(caller.folder / "137"):
+        caller.check("leoronic_map --no-wait --name job cat -- 1*")
+        await_void(caller, "job", "it uses 137, which is locked")
+        assert finish(caller, "job").split() == list(map(str, range(100, 161)))
+    task = caller.node.rows()[37]["id"]
+    assert "in the real directory" in caller.check(f"leoronic_why {task}")
+    caller.expect_ways(*caller.ways_used())
+
+
+def test_listing_a_locked_file_or_being_sent_it_changes_nothing(caller):
+    caller.check("mkdir a; touch a/empty; echo 1 >a/full; echo 2 >beside")
+    (caller.folder / "s.sh").write_text("ls -l . a >/dev/null; echo fine")
+    with ExitStack() as stack:
+        for name in "a/empty", "a/full", "beside":
+            stack.enter_context(locked(caller.folder / name))
+        assert caller.check("leoronic_run --send beside bash s.sh") == "fine\n"
 
 
 def test_a_lock_for_reading_or_on_an_unused_file_changes_nothing(caller):
