@@ -15,6 +15,7 @@ Replies are lines:
     refused REASON          bash could not be started
     unmounted REASON        the task's view could not be entered; `exited` follows
     unrenamed PATH          its view has refused a rename; see rename_filter.py
+    sign TEXT               something else that it has refused; see question_filter.py
     interrupted             a signal has ended one of its held system calls
     asks QUESTION           with a pipe for the answer; see question_filter.py
     opened PATH...          in hex: files in its view's watched folders, each once

@@ -18,6 +18,9 @@ A task asks each allowed question once. It never asks about the system's own ser
 so an ordinary task does not wait for its node at all. A datagram that is addressed
 through sendmsg, and calls through io_uring, are not seen.
 
+It also notes *signs*, which may explain a failure: a change to a group that a view
+lacks, and a hard link across its mounts, unless the task makes that file another way.
+
 The parent process of tasks gets this source from its node, with what it imports.
 """
 
@@ -33,14 +36,18 @@ from node.kernel.process_memory import read_memory
 from node.kernel.rename_filter import (
     ALLOW,
     ANSWER,
+    AT_FDCWD,
     CALLS,
     JUMP_IF_EQUAL,
     LOAD,
     NOTIFY,
+    REFUSED_MAX,
     RETURN,
     SEND,
+    Name,
     Renamer,
     answer_on_same_core,
+    are_apart,
     as_c_int,
     check_still_waiting,
     rename_rules,
@@ -58,6 +65,12 @@ NUMBERS = {  # in that order; 0 where a call does not exist
     "flock": (73, 143, 32, 143),
     "fcntl": (72, 221, 25, 221),  # On 32 bits, that is fcntl64.
     "fallocate": (285, 324, 47, 352),
+    "link": (86, 9, 0, 9),
+    "linkat": (265, 303, 37, 330),
+    "chown": (92, 212, 0, 212),  # On 32 bits, these three are chown32 and so on.
+    "lchown": (94, 198, 0, 198),
+    "fchown": (93, 207, 55, 207),
+    "fchownat": (260, 298, 54, 325),
     "execve": (59, 11, 221, 11),
     "execveat": (322, 358, 281, 387),
 }
@@ -68,7 +81,12 @@ NAMES = {
     if number
 }
 CONNECTING = "connect", "sendto", "socketcall"
-IN_A_VIEW = (*CONNECTING, "flock", "fcntl", "fallocate")
+LINKING = "link", "linkat"
+OWNING = "chown", "lchown", "fchown", "fchownat"
+IN_A_VIEW = (*CONNECTING, *LINKING, "flock", "fcntl", "fallocate")
+# A view has only the user's own group. It shows all others as 65534, which `cp -a` then
+# tries to keep.
+USUAL_GROUPS = 2**32 - 1, os.getegid(), 65534
 IS_WIDE = 0x80000000  # in an audit number
 SOCKET_CALLS = {3: "connect", 11: "sendto"}
 # F_SETLKW and its variants. SQLite makes four calls of F_SETLK for each query.
@@ -79,6 +97,7 @@ HELD_WITH = {
     "fcntl": (1, LOCK_COMMANDS, True),
     "fallocate": (1, (0, 1), True),  # Other modes free room.
     "socketcall": (0, tuple(SOCKET_CALLS), True),
+    **{name: (3 if name == "fchownat" else 2, USUAL_GROUPS, False) for name in OWNING},
 }
 ARGUMENTS_AT = 16  # in a struct seccomp_data
 ADDRESS_BYTES_MAX = 128
@@ -154,14 +173,36 @@ class Questioner(Renamer):
     def __init__(self, send: Callable[[str, int], None]) -> None:
         self._send = send
         self._allowed: set[tuple[str, ...]] = set()
+        self._has_changed_group = False
+        self._unlinked: list[Name] = []  # where the kernel has refused a hard link
         super().__init__()
 
     def on_task(self) -> None:
         """Learn that a task is about to start."""
         self._allowed = set()
+        self._has_changed_group = False
+        while self._unlinked:
+            self._unlinked.pop().close()
+
+    @property
+    def has_news(self) -> bool:
+        """Whether `end` may have something to report."""
+        return super().has_news or bool(self._signs())
+
+    def end(self) -> list[str]:
+        """After a task: return the parent's replies about it."""
+        lines = super().end() + self._signs()
+        self.on_task()  # An open folder would keep the view mounted.
+        return lines
+
+    def _signs(self) -> list[str]:
+        if self._has_changed_group:
+            return ["sign a change of group"]
+        is_lacking = not all(os.path.lexists(name.path) for name in self._unlinked)
+        return ["sign a refused hard link"] if is_lacking else []
 
     def _instructions(self) -> bytes:
-        return rules_for(IN_A_VIEW) + rename_rules()
+        return rules_for(IN_A_VIEW + (OWNING if os.geteuid() else ())) + rename_rules()
 
     def _settle_in(self) -> bool:
         has_listener = super()._settle_in()
@@ -190,6 +231,9 @@ class Questioner(Renamer):
         self, name: str, pid: int, is_wide: bool, words: Sequence[int]
     ) -> tuple[str, ...]:
         """Return the words of a call's question without its pid, or none."""
+        if name in LINKING or name in OWNING:
+            self._note_sign(name, pid, words)
+            return ()
         if name == "socketcall":
             name = SOCKET_CALLS[as_c_int(words[0])]
             words = struct.unpack("6I", read_memory(pid, words[1], 24))
@@ -207,6 +251,23 @@ class Questioner(Renamer):
         disk = os.statvfs(file)
         room = disk.f_bavail * disk.f_frsize + status.st_blocks * 512
         return ("room",) if disk.f_blocks and size > room else ()
+
+    def _note_sign(self, call: str, pid: int, words: Sequence[int]) -> None:
+        self._has_changed_group |= call in OWNING
+        if call in OWNING or not self._has_own_root:
+            return
+        paths = (AT_FDCWD, words[0], AT_FDCWD, words[1]) if call == "link" else words
+        names: list[Name] = []
+        try:
+            self._resolve(pid, tuple(paths), names)
+            old, new = names
+            is_ours = not self._devices.isdisjoint((old.device, new.device))
+            has_room = len(self._unlinked) < REFUSED_MAX
+            if is_ours and has_room and are_apart(old.folder, new.folder):
+                self._unlinked.append(names.pop())
+        finally:
+            for name in names:
+                name.close()
 
     def _ask(self, number: int, pid: int, question: Sequence[str]) -> bytes:
         """Return the node's answer. Raises OSError once the call has ended."""

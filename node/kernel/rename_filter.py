@@ -126,7 +126,7 @@ def _give_up_privileges() -> None:
         _libc.capset(header, struct.pack("2I16x", CHROOT_AND_PTRACE, CHROOT_AND_PTRACE))
 
 
-def _are_apart(first: str, second: str) -> bool:
+def are_apart(first: str, second: str) -> bool:
     """Return whether two directories are on different mounts. Nothing is renamed."""
     try:
         os.rename(first + "/.", second + "/.")
@@ -215,7 +215,7 @@ class TreeCopy:
         if not self._may_take(status):
             raise RenameRefused
         if stat.S_ISDIR(status.st_mode):
-            if _are_apart(source, os.path.dirname(source)):  # a mount point
+            if are_apart(source, os.path.dirname(source)):  # a mount point
                 raise RenameRefused
             os.mkdir(copy, 0o700)
             for name in os.listdir(source):
@@ -380,7 +380,7 @@ class Renamer:
         """Return 0, an error number or BY_KERNEL."""
         if self._devices.isdisjoint((old.device, new.device)):
             return BY_KERNEL
-        is_apart = _are_apart(old.folder, new.folder)
+        is_apart = are_apart(old.folder, new.folder)
         try:
             status = os.lstat(old.path)
         except FileNotFoundError:

@@ -61,6 +61,7 @@ class Execution:
         self.refusal = ""  # why bash could not be started
         self.mount_error = ""  # why its view could not be entered
         self.unrenamed = ""  # a path that its view has refused to rename
+        self.sign = ""  # another limit of its view, which would explain a failure
         self.may_lack_a_rename = False  # because a signal has interrupted one
         self.breach = ""  # the outside effect that a sealed copy was about to have
         self.disturbance = ""  # any other reason why the seal has stopped it
@@ -124,14 +125,14 @@ class Execution:
         if kind == "refused":
             self.refusal = rest
             self._finish()
-        elif kind == "unmounted":
-            self.mount_error = rest
-        elif kind == "unrenamed":
-            self.unrenamed = rest
-        elif kind == "interrupted":
-            self.may_lack_a_rename = True
-        elif kind in ("breach", "disturbed"):
-            self._on_seal(kind, rest)
+        elif kind in ("unmounted", "unrenamed", "sign", "interrupted"):
+            self._on_limit(kind, rest)
+        elif kind == "breach":
+            self.breach = rest
+            self.abort(rest)
+        elif kind == "disturbed":
+            self.disturbance = rest
+            self.abort(rest)
         elif kind == "asks":
             self._ask(*rest.split())
         elif kind == "opened":
@@ -146,12 +147,15 @@ class Execution:
         else:
             self._on_end(rest)
 
-    def _on_seal(self, kind: str, why: str) -> None:
-        if kind == "breach":
-            self.breach = why
+    def _on_limit(self, kind: str, text: str) -> None:
+        if kind == "unmounted":
+            self.mount_error = text
+        elif kind == "unrenamed":
+            self.unrenamed = text
+        elif kind == "sign":
+            self.sign = text
         else:
-            self.disturbance = why
-        self.abort(why)
+            self.may_lack_a_rename = True
 
     def _on_opened(self, paths: Sequence[str]) -> None:
         if self.observer is not None:

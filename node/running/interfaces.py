@@ -132,12 +132,13 @@ class FinishedRun(NamedTuple):
     key: str
     record: Record
     has_succeeded: bool
-    errors: str  # text from its stderr
+    has_errors: bool  # It has printed to stderr.
     at: float  # its start, by the wall clock
     took_s: float
     is_wanted: bool  # Its results count, unless it turns out to be void.
     notes: Sequence[str] = ()  # for the user, to go with its results
     unrenamed: str = ""  # a path that its view has refused to rename
+    sign: str = ""  # another limit of its view, which would explain a failure
     may_lack_a_rename: bool = False  # because a signal has interrupted one
     was_stopped: bool = False  # It has not ended by itself.
     has_lacked_room: bool = False  # The disk of the workspaces was full, so it is void.
@@ -149,7 +150,7 @@ class FinishedRun(NamedTuple):
     @property
     def is_doubtful(self) -> bool:
         """Whether it has failed or printed to stderr, as it would on a full disk."""
-        return bool(self.errors) or not self.has_succeeded
+        return self.has_errors or not self.has_succeeded
 
 
 class CollectedRun(NamedTuple):

@@ -133,6 +133,7 @@ class Judge:
         files = self._finished(run, ended)._replace(
             notes=notes,
             unrenamed=execution.unrenamed,
+            sign=execution.sign,
             may_lack_a_rename=execution.may_lack_a_rename,
             was_stopped=bool(execution.cause),
         )
@@ -142,7 +143,7 @@ class Judge:
         is_requeued = self._killed.get(run.key, DELETED) != DELETED
         # The executor accepts a success that was quicker than the order to stop.
         is_wanted = ended.void is None and not (is_requeued and ended.exit)
-        errors = run.capture.errors.excerpt()
+        errors = run.capture.errors.size > 0
         return FinishedRun(
             run.key, run.record, not ended.exit, errors, ended.at, ended.took, is_wanted
         )

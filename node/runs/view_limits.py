@@ -1,17 +1,14 @@
 """What a run has met that no view can do, and what follows from that. May block.
 
-A set-id program makes the run void. So does a refused rename (rename_filter.py), such
-as the exchange of two names across the directory's border. At home, a failure is void
-too if it came at a change of owner, at a hard link across that border, after a signal
-had interrupted a rename, or because tar found a folder renumbered. Elsewhere, such a
-failure is checked like any other. An interrupted rename in a run that succeeds is
-reported.
+A refused rename (rename_filter.py), such as the exchange of two names across the
+directory's border, makes the run void. At home, a failure is void too if it followed a
+sign (question_filter.py), or a call that a signal has interrupted. Elsewhere, such a
+failure is checked like any other. An interruption in a run that succeeds is reported.
 """
 
 from __future__ import annotations
 
 import os
-import re
 
 from leoronic.shared.file_status import TICK_S, is_touched_since
 from node.contents.delivery_notes import abridged
@@ -22,28 +19,10 @@ from node.view.places import SCRATCH, is_nodes, is_within_any
 from records.ended import HAD_WRITTEN, Lack, Void
 from records.ways import Way
 
-SET_ID_ERROR = re.compile(r"sudo: .*(?:uid|privileges)|\bsu: |must be (?:setuid|suid)")
-# These count only after a failure.
-ERRORS = {
-    "a cross-device error": re.compile(r"(?i)cross-device link|EXDEV"),
-    "a change of owner": re.compile(r"(?i)(?:owner|chown).*Invalid argument"),
-    # An overlay gives a directory a new one when memory is short, and tar notices.
-    "a changed inode number": re.compile("Directory renamed before its status"),
-}
 INTERRUPTED = (
-    "a signal interrupted a rename, a lock or a connection. Unless the program tried "
-    "again, that has not taken place"
+    "a signal interrupted a rename, a link, a lock or a connection. Unless the program "
+    "tried again, that has not taken place"
 )
-
-
-def _sign_in(run: FinishedRun) -> str:
-    """Return the limit of a view that a run may have met, or ''."""
-    if SET_ID_ERROR.search(run.errors) and os.geteuid():
-        return "a set-id program"
-    if run.has_succeeded:
-        return ""
-    found = (sign for sign, error in ERRORS.items() if error.search(run.errors))
-    return next(found, "an interrupted rename" if run.may_lack_a_rename else "")
 
 
 def void_by_limit(run: FinishedRun, way: Way) -> Void | None:
@@ -53,7 +32,9 @@ def void_by_limit(run: FinishedRun, way: Way) -> Void | None:
         return Void(
             kind, f"it renames {abridged(run.unrenamed)}, which a view cannot do"
         )
-    sign = "" if way is Way.FULL else _sign_in(run)
+    if run.has_succeeded or way is Way.FULL:
+        return None
+    sign = run.sign or ("an interrupted rename" if run.may_lack_a_rename else "")
     return Void(Lack.NO_VIEW, f"it met {sign} in a view") if sign else None
 
 

@@ -51,7 +51,8 @@ def test_a_view_hears_of_every_rename(number_of, architecture):
 @pytest.mark.parametrize("architecture", rename_filter.CALLS, ids=hex)
 def test_a_view_asks_about_the_right_calls(number_of, architecture):
     theirs = {name: number_of(architecture, name) for name in question_filter.NUMBERS}
-    theirs["fcntl"] = number_of(architecture, "fcntl64") or theirs["fcntl"]
+    for wide in "fcntl64", "chown32", "lchown32", "fchown32":
+        theirs[wide[:-2]] = number_of(architecture, wide) or theirs[wide[:-2]]
     if architecture == I386:  # libseccomp gives the way through socketcall.
         theirs.update(connect=362, sendto=369)
     column = question_filter.ARCHITECTURES.index(architecture)

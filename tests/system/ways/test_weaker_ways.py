@@ -86,17 +86,6 @@ def test_a_single_machine_without_views_gives_the_local_result(tmp_path):
         assert node.sh(script, cwd=folder)[:2] == (0, b"5100\n")
 
 
-@in_ways(Way.LOCAL)
-def test_a_limit_of_the_view_at_home_makes_the_job_run_directly(caller):
-    line = "cat ../conf; echo Invalid cross-device link >&2; false"
-    assert caller.sh(f"touch ../conf; leoronic_run '{line}'")[0] == 1
-    caller.expect_ways(Way.DIRECT, Way.LOCAL)
-    line = line.replace("cat ../conf", "echo once >>~/log")
-    code, out, err = caller.sh(f"leoronic_run '{line}'; cat ~/log")
-    assert out == "once\n" and "after it had written to ~/log" in err
-    assert "To run the line in the real directory, add: --direct" in err
-
-
 @in_ways(Way.PLAIN)
 @pytest.mark.parametrize(
     "script",
