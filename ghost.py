@@ -145,7 +145,7 @@ class Ghost(Machine[ghostcore.GhostCore]):
 
     def _release_inputs(self, record: Record) -> None:
         """From now on, the core says for how long the store needs them."""
-        self.store.contents.use.release(f.digest for f in record.needs.stored_files)
+        self.store.contents.use.on_named({f.digest for f in record.needs.stored_files})
 
     def _expects_more(self, record: Record) -> bool:
         return bool(record.label) or self.core.are_tasks_waiting

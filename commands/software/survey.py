@@ -338,7 +338,6 @@ def _hash_of(variables: Mapping[str, str]) -> str:
 def keep_profile(store: ContentStore, name: str, data: bytes) -> File:
     """Store one of the contents that describe the caller, unless it is there."""
     digest = digest_of(data)
-    store.use.mark_used(digest, is_fresh=True)
-    if digest not in store.held or not os.path.exists(store.path(digest)):
+    if not store.renew(digest, len(data)):
         store.keep([data], len(data))
     return File(name, digest, len(data), 0o600)

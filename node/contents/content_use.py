@@ -79,6 +79,11 @@ class ContentUse:
         self.printed.update(stored)
         return bool(stored)
 
+    def on_named(self, digests: Collection[str]) -> None:
+        """Note that a record names contents. A removal under way must spare them."""
+        self._used.update(dict.fromkeys(digests, clock()))
+        self.release(digests)
+
     def on_record(self, text: str) -> None:
         """Take note of a stored record: the contents it introduces are no longer fresh.
 
@@ -91,14 +96,11 @@ class ContentUse:
         needs, has_runs, runs = text.partition(RUNS)
         named = QUOTED_DIGEST.findall(runs if has_runs else needs)
         introduced = {d for d in named if d in self._held or d in originals}
-        now = clock()
-        for digest in introduced:
-            self._used[digest] = now
-        self.release(introduced)
+        self.on_named(introduced)
         if has_runs and introduced:
             if self.is_ghosts:
                 new = introduced - self.produced
-                self._unserved.update(dict.fromkeys(new, now))
+                self._unserved.update(dict.fromkeys(new, clock()))
             self.produced.update(introduced)
             outputs = introduced.intersection(OUTPUT.findall(runs))
             self.unseen.update(outputs - self.printed)
