@@ -219,6 +219,7 @@ class Core(Node):
             self._lead()
         elif not self.members.leads():
             self.placement.reset()
+        self.placement.transfers.remove_strays()
         self.executor.look()
         if self.members.has_gap:
             self.members.has_gap = False
@@ -350,6 +351,7 @@ class Core(Node):
             listener(record, old, new)
         self.unbounded.on_change(record, new)
         self._races.on_change(record, new)
+        self.placement.transfers.strays.on_change(record, old, new)
         self._halted.on_change(record, new)
         self._follow_runs(record)
         self._pass_on_outputs(record, old)

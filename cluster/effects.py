@@ -100,6 +100,9 @@ class Abandon(NamedTuple):
     """Stop the Want or Fetch of a content that nothing needs any more."""
 
     digest: str
+    is_stray: bool = (
+        False  # Remove it if it has arrived; the store reports if it stays.
+    )
 
 
 class Bring(NamedTuple):

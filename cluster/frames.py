@@ -460,6 +460,7 @@ class Order(NamedTuple):
     direct: bool = False  # from ghost to ghost, not through their clairvoyants
     hops: int = HOPS_MAX  # how often it may still be passed on
     base: str = ""  # a content that both nodes have, from which it differs little
+    stray: bool = False  # A copy that is cancelled goes even if it is complete.
 
 
 def parse_order(fields: Fields) -> Order:
@@ -473,4 +474,5 @@ def parse_order(fields: Fields) -> Order:
         direct=field(fields, "direct", flag),
         hops=field(fields, "hops", number_to(HOPS_MAX)),
         base=field(fields, "base", _base),
+        stray=field(fields, "stray", flag),
     )

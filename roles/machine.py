@@ -264,6 +264,8 @@ class Machine(Generic[CoreT]):
                 self._gauges.watch(effect.digest)
         elif isinstance(effect, effects.Abandon):
             self.files.abandon(effect.digest)
+            if effect.is_stray:
+                spawn(self.files.remove_stray(effect.digest))
         else:
             deliveries = self.task_files.deliveries()
             spawn(deliveries.bring(effect.record, effect.run, effect.node))

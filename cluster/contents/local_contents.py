@@ -91,7 +91,11 @@ class LocalContents:
         digest = order.digest
         holding = self._holding(order.digest)
         is_coming = holding.presence is Presence.COMING
-        if digest in self.files:
+        if order.stray:
+            self.files.discard(digest)
+            self._report(digest, Presence.GONE)
+            self._owner.emit(Abandon(digest, is_stray=True))
+        elif digest in self.files:
             self._report(digest, Presence.HERE, holding.source, holding.estimates)
         elif not order.source:
             self._report(digest, Presence.GONE)

@@ -78,7 +78,7 @@ class Races:
             if here is not None and INPUTS.forbids(here):
                 for file in here.whole_inputs:
                     if here.worker.writer not in self._transfers.keepers(file.digest):
-                        self._transfers.start(file, here.worker, Urgency.FEED)
+                        self._transfers.feed(record, file, here.worker)
                 idle.remove(here.worker)  # It gets the inputs of one task at a time.
             elif here is not None:
                 pause_s = GAIN_S * 2 ** len(record.rivals(run_key))  # if it is dropped

@@ -16,6 +16,7 @@ from node.contents.partial_content import PartialContent
 from node.disk import open_unblocked
 from node.futures import LoopFuture
 from node.links.streams import Stream
+from node.loop import clock
 from node.transfer.blocks import WRONG_BYTES, Block, BlockReader
 from node.transfer.packed_copies import PackedCopy
 
@@ -61,6 +62,7 @@ class Download:
         self.outcome: LoopFuture[str] = LoopFuture()
         self.is_disk_full = False  # it failed because this node has no space for it
         self.began, self.ended = time.time(), 0.0  # wall clock, for display
+        self.finished_at = 0.0  # by the monotonic clock
         self._part: PartialContent | None = None
         self._has_ended = False
         self._news = 0  # counts the signs of progress
@@ -83,6 +85,7 @@ class Download:
         """Tell those who wait for it how it ended."""
         self.stream = None
         self.ended = time.time()
+        self.finished_at = clock()
         self.packed = PackedCopy()  # It is remembered for display only.
         self.outcome.resolve(error)
 

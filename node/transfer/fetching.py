@@ -203,6 +203,16 @@ class Transfers:
         if download is not None and not download.is_awaited:
             download.abandon()
 
+    async def remove_stray(self, digest: str) -> None:
+        """After `abandon`: remove what was downloaded, unless it was used since."""
+        contents = self._store.contents
+        download = next((d for d in reversed(self.recent) if d.digest == digest), None)
+        if download and not await download.outcome and not download.is_awaited:
+            await self._store.disk.submit(
+                contents.drop_copy, digest, download.finished_at
+            )
+        await self._is_here(digest)  # If so, the core learns of it again.
+
     # --- the lines of wanted contents -------------------------------------------------
 
     def _enqueue(self, wanted: Wanted) -> None:

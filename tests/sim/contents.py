@@ -169,6 +169,8 @@ class Store:
         flow = self.world.network.flows.pop((self, effect.digest), None)
         if flow is not None:
             self.world.after(0, self.take, flow.then, False)
+        if effect.is_stray:
+            self.host.files.discard(effect.digest)
 
     def do_want(self, effect):
         if effect.is_file:  # Outputs are pushed here, never fetched.

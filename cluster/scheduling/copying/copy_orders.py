@@ -25,10 +25,12 @@ from typing import Callable, Tuple
 from cluster.frames import Holding, Order, Presence
 from cluster.owner import Owner
 from cluster.scheduling.capacity import Worker
+from cluster.scheduling.copying.stray_copies import StrayCopies
 from cluster.scheduling.scheduler import Scheduler
 from records.compat import NamedTuple
 from records.estimates import Estimate
 from records.needs import File
+from records.record import Record
 
 # A link takes another transfer while it carries fewer transfers and bytes than these.
 OVERLAPS = ((4, 16 << 20), (8, 2 << 20))
@@ -60,6 +62,9 @@ class Transfer(NamedTuple):
     is_direct: bool = False
     is_cancelled: bool = False
     travel: Estimate = Estimate(UNKNOWN_SIZE, "")
+
+
+REMOVAL = Transfer("", 0, Urgency.SPREAD, (), is_cancelled=True)  # of a stray copy
 
 
 class Backoff(NamedTuple):
@@ -98,6 +103,7 @@ class CopyOrders:
         self._paused: dict[str, float] = {}  # a target -> until when
         self._full: dict[str, Backoff] = {}  # targets that refuse spare copies
         self._indirect: dict[str, float] = {}  # a ghost -> until when
+        self.strays = StrayCopies(scheduler.inputs, owner)
         self._inventory.listeners.append(self._on_holding)
         scheduler.inputs.unneeded_listeners.append(self._on_unneeded)
 
@@ -176,6 +182,14 @@ class CopyOrders:
         self._full = {w: one for w, one in self._full.items() if w in workers}
         self._indirect = {w: at for w, at in self._indirect.items() if w in workers}
 
+    def remove_strays(self) -> None:
+        """Order the removals that are due, even if another node leads by now."""
+        while self.strays.due:
+            digest, target = self.strays.due.pop()
+            if target in self.under_way.get(digest, ()):
+                self._remove(digest, target)
+            self._order(digest, target, REMOVAL)
+
     def _adopt(self, digest: str, target: Worker, source_id: str) -> None:
         workers = self._scheduler.workers.values()
         source = next((w for w in workers if w.node_id == source_id), None)
@@ -219,6 +233,13 @@ class CopyOrders:
             self._sending.get(writer, []) for writer in self.keepers(file.digest)
         )
         return any(self._has_room(uplink, urgency) for uplink in uplinks)
+
+    def feed(self, record: Record, file: File, target: Worker) -> bool:
+        """Like `start`, for an input of a task that the target is about to run."""
+        is_started = self.start(file, target, Urgency.FEED)
+        if is_started:
+            self.strays.on_sent(record, file, target.writer)
+        return is_started
 
     def start(self, file: File, target: Worker, urgency: Urgency) -> bool:
         """Order a copy if its links are free; return whether they were."""
@@ -311,6 +332,7 @@ class CopyOrders:
             spare=transfer.urgency is not Urgency.FEED,
             direct=transfer.is_direct,
             base=transfer.travel.base,
+            stray=transfer is REMOVAL,
         )
         self._dispatch(order)
 

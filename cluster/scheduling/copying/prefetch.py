@@ -266,7 +266,7 @@ class PrefetchRound:
         """Order a task's inputs for the first taker with free links, and claim it."""
         for worker in takers:
             missing = self._missing(task, worker)
-            started = [self._transfers.start(f, worker, Urgency.FEED) for f in missing]
+            started = [self._transfers.feed(task.record, f, worker) for f in missing]
             self.lacks_links |= not all(started)
             if any(started):
                 self._examined.clear()
