@@ -5,7 +5,7 @@ Only commands/setup/leave.py calls these verbs.
 
 from __future__ import annotations
 
-from typing import Callable, Iterator, Mapping, cast
+from typing import AsyncIterator, Callable, Iterator, Mapping, cast
 
 from commands.machines.nodes import QUIET_S, WAIT_S, node_state, nodes_called
 from commands.port.call import Call
@@ -34,7 +34,8 @@ async def take_over(call: Call) -> None:
         raise Refused("its node runs, but this one does not see it")
     undrained = [node for node in nodes if not core.members.facts_of(node)["draining"]]
     try:
-        for step in _refuse_if_it_is_a_home, _settle, _copy, _refuse_if_it_is_a_home:
+        refusals = _refuse_if_it_is_a_home, _refuse_private_outputs
+        for step in (*refusals, _settle, _copy, *refusals):
             for node in nodes:
                 await step(call, node)
         error = (await call.sync()).error or core.executor.offer["stuck"]
@@ -69,6 +70,36 @@ async def _refuse_if_it_is_a_home(call: Call, node: str) -> None:
         )
 
 
+async def _refuse_private_outputs(call: Call, node: str) -> None:
+    """Those of runs at home may neither leave (D26) nor be lost."""
+    machine = call.core.members.facts_of(node)["lasting_id"]
+    is_needed = _need_test(call)
+    own = [
+        record.shown
+        async for record in _all_tasks(call)
+        if record.needs.is_from(machine) and _has_ended_at_home(record)
+        if any(_outputs(record, is_needed))
+    ]
+    if own:
+        raise Refused(
+            f"only it has the output of {counted(len(own))} of its own user, such as "
+            f"{own[0]}. That may be private, so it is not copied. Save what you need "
+            "with leoronic_logs, then remove those tasks with leoronic_clean"
+        )
+
+
+async def _all_tasks(call: Call) -> AsyncIterator[Record]:
+    records = call.core.queue.records
+    for record in filter(None, map(records.get, [*records.live, *records.packed])):
+        yield record
+        await call.checkpoint()
+
+
+def _need_test(call: Call) -> Callable[[str], bool]:
+    results = call.core.needed_contents(())
+    return lambda digest: digest in results or call.core.may_be_input(digest)
+
+
 async def _settle(call: Call, node: str) -> None:
     """Wait until it runs nothing, and has passed on all that it knows."""
     core = call.core
@@ -88,16 +119,14 @@ async def _copy(call: Call, node: str) -> None:
     """Fetch the contents that matter, unless another comrade has them on its disk."""
     core = call.core
     role = call.role
-    results = core.needed_contents(())
-
-    def is_needed(digest: str) -> bool:
-        return digest in results or core.may_be_input(digest)
-
+    is_needed = _need_test(call)
     wanted: dict[Content, bool] = {}  # whether it is an input
-    for key in [*core.queue.records.live, *core.queue.records.packed]:
-        record = core.queue.records.get(key)
-        wanted.update(_irreplaceable(record, is_needed) if record else ())
-        await call.checkpoint()
+    async for record in _all_tasks(call):
+        inputs = () if record.needs.keeper else record.needs.files
+        needed = (Content(f.size, f.digest) for f in inputs if is_needed(f.digest))
+        wanted.update(dict.fromkeys(needed, True))
+        if not _has_ended_at_home(record):
+            wanted.update(dict.fromkeys(_outputs(record, is_needed), False))
     for (size, digest), is_input in wanted.items():
         holders = (each for each in core.holders(digest) if each != node)
         if digest in core.local_contents.files or any(
@@ -120,19 +149,19 @@ async def _copy(call: Call, node: str) -> None:
                 )
 
 
-def _irreplaceable(
-    record: Record, is_needed: Callable[[str], bool]
-) -> Iterator[tuple[Content, bool]]:
-    """Yield a task's outputs, and the inputs and results that are nowhere else."""
-    for file in record.needs.files:
-        if is_needed(file.digest):
-            yield Content(file.size, file.digest), True
+def _has_ended_at_home(record: Record) -> bool:
+    run = record.runs.get(record.telling_run() or "")
+    return run is not None and run.is_at_home
+
+
+def _outputs(record: Record, is_needed: Callable[[str], bool]) -> Iterator[Content]:
+    """Yield a task's outputs, and the results that are nowhere else."""
     run = record.runs.get(record.telling_run() or "")
     if run is not None and record.state not in UNFINISHED:
         delivered = run.results if record.brought else []
         for content in run.outputs:
             if content not in delivered or is_needed(content.digest):
-                yield content, False
+                yield content
 
 
 async def forget(call: Call) -> None:

@@ -4,6 +4,7 @@ Each test searches the disks of the other nodes for the bytes.
 """
 
 import hashlib
+import json
 import os
 import shutil
 import tempfile
@@ -470,6 +471,40 @@ def test_the_inputs_of_a_run_are_only_on_the_machine_that_runs_it(any_user):
     assert user.check(retry) == expected
 
 
+@pytest.mark.parametrize("kind", ["comrade", "ghost"])
+def test_a_large_input_goes_from_a_machine_that_does_not_get_the_run(
+    any_user, other_ghost, kind
+):
+    user = any_user
+    worker = user.cluster.worker
+    for node in worker, other_ghost, user.node:
+        user.check(f"leoronic_drain {node.address}")
+    user.await_ready()
+    user.check("yes $secret | head -c 400000 >first; head -c 300000 /dev/urandom >last")
+    digest = hashlib.sha256((user.folder / "last").read_bytes()).hexdigest()
+    stored = user.node.home / "files" / digest
+    run = user.launch("leoronic_run --name long 'cat first last | wc -c; sleep 600'")
+    try:
+        until("it waits", lambda: "waiting" in worker.states().values())
+        stored.rename(stored.with_name("hidden"))  # So only the first input arrives.
+        idle = worker if kind == "comrade" else other_ghost
+        user.check(f"leoronic_undrain {idle.address}")
+        until("it has arrived", lambda: idle.home / "files" in parents_of(user.leaks()))
+        user.check(f"leoronic_drain {idle.address}")
+        user.await_ready()
+        stored.with_name("hidden").rename(stored)
+        user.check("leoronic_undrain")
+        until("it is gone", lambda: not user.leaks())
+        until("it runs", lambda: user.sh("leoronic_logs long")[1] == "700000\n")
+    finally:
+        user.check("leoronic_cancel long")
+        run.result()
+
+
+def parents_of(paths):
+    return {path.parent for path in paths if len(path.name) == 64}
+
+
 def test_a_run_from_a_ghost_reaches_another_ghost_through_no_comrades_disk(
     ghost_user, other_ghost
 ):
@@ -494,3 +529,42 @@ def test_the_stored_inputs_of_a_run_serve_a_retry_and_go_with_clean(any_user):
     user.secret = made_up()
     user.check("echo $secret >b; leoronic_run --direct wc b; leoronic_clean")
     until("it is gone", lambda: not files_with(user.secret, [user.node.home]))
+
+
+# --- leave ----------------------------------------------------------------------------
+
+
+def take_over(user, node):
+    """Do the cluster's half of `leoronic leave` for a node, at the worker."""
+    worker = user.cluster.worker
+    answer = worker.sh("leoronic__ask identity", env={"LEORONIC_HOME": str(node.home)})
+    code, _, err = worker.sh("leoronic__ask take_over " + json.loads(answer[1])["id"])
+    return code, err.decode()
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["run cat .env", "run 'cat .env >&2'", "map 'yes $KEY | head -c {}' -- 99999"],
+)
+def test_leave_neither_copies_nor_drops_what_a_run_at_home_has_printed(any_user, line):
+    user = any_user
+    user.check(f"{PLANT} KEY=$secret leoronic_{line}")
+    code, err = take_over(user, user.node)
+    assert code == 1 and "That may be private" in err, err
+    assert user.leaks() == []
+    user.check("leoronic_clean; leoronic_run cp .env delivered")
+    assert take_over(user, user.node)[0] == 0
+    assert user.leaks() == []
+
+
+def test_leave_copies_nothing_of_another_machines_user(any_user, other_ghost):
+    user = any_user
+    user.check(PLANT + "leoronic_run cat .env; echo $secret >named")
+    waiting = user.launch("leoronic_run --name held --if 'worker:tag none' wc named")
+    until("it waits", lambda: "waiting" in user.cluster.worker.states().values())
+    try:
+        assert take_over(user, other_ghost)[0] == 0
+        assert user.leaks() == []
+    finally:
+        user.check("leoronic_cancel held")
+        waiting.result()
