@@ -9,6 +9,7 @@ import os
 import shutil
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -301,27 +302,48 @@ def test_what_a_run_at_home_prints_or_writes_leaves_only_when_it_is_read(any_use
     assert user.secret in user.cluster.worker.call("leoronic_logs", "shown")
 
 
-@pytest.mark.slow
-def test_a_ghost_keeps_its_outputs_through_a_restart_and_a_change_of_comrade(
-    ghost_user,
-):
-    user, cluster = ghost_user, ghost_user.cluster
-    user.check(PLANT + "leoronic_run --name shown cat .env")
-    line = "'{ echo {}; yes $KEY; } | head -c 60000' -- {1..170}"  # for the archive
-    printed = user.check(f"KEY=$secret leoronic_map --name many {line}")
-    user.restart()
-    assert user.check("leoronic_logs many") == printed
+@contextmanager
+def without_its_comrade(user):
+    """Kill the comrade of the user's ghost, and let the other one take its place."""
+    cluster = user.cluster
     attached = user.node.printed().rpartition(" at ")[2]
     (lost,) = [node for node in cluster.nodes if attached.startswith(node.address)]
     (other,) = set(cluster.nodes) - {lost}
     lost.kill9()
     try:
         cluster.await_attached(user.node, other)
-        assert user.secret in user.check("leoronic_logs shown")
+        yield
     finally:
         lost.start()
         until("it is back", lambda: lost.address in other.ready())
         cluster.home.call("leoronic_drain")
+
+
+def test_a_run_that_loses_its_ghosts_comrade_fails_and_its_task_goes_on(ghost_user):
+    user = ghost_user
+    user.only_worker()
+    run = user.launch("KEY=$secret leoronic_run --name held 'echo $KEY | tee made'")
+    for node in user.cluster.nodes:
+        until("it waits", lambda node=node: "waiting" in node.states().values())
+    with without_its_comrade(user):
+        assert run.result()[0] != 0
+        out = user.check("leoronic_undrain; leoronic_wait held; leoronic_logs held")
+        assert out == (user.folder / "made").read_text() == user.secret + "\n"
+    assert user.leaks() == []
+
+
+@pytest.mark.slow
+def test_a_ghost_keeps_its_outputs_through_a_restart_and_a_change_of_comrade(
+    ghost_user,
+):
+    user = ghost_user
+    user.check(PLANT + "leoronic_run --name shown cat .env")
+    line = "'{ echo {}; yes $KEY; } | head -c 60000' -- {1..170}"  # for the archive
+    printed = user.check(f"KEY=$secret leoronic_map --name many {line}")
+    user.restart()
+    assert user.check("leoronic_logs many") == printed
+    with without_its_comrade(user):
+        assert user.secret in user.check("leoronic_logs shown")
     assert user.leaks() == []
     archive = user.node.home / "outputs.db"
     size = archive.stat().st_size
