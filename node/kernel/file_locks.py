@@ -45,6 +45,14 @@ def _excludes_readers(fd: int) -> bool:
 
 def own_locks() -> bytes:
     """Return the kernel's notes on the files on which this process has POSIX locks."""
-    fds = os.listdir("/proc/self/fd")
+    fds = filter(_is_file, os.listdir("/proc/self/fd"))
     notes = (read_kernel_file(f"/proc/self/fdinfo/{n}") for n in fds)
     return b"".join(note for note in notes if b" POSIX " in note)
+
+
+def _is_file(fd: str) -> bool:
+    """Most of a node's descriptors are not, and their notes are slow to read."""
+    try:
+        return os.readlink(f"/proc/self/fd/{fd}").startswith("/")
+    except OSError:
+        return False
