@@ -1,9 +1,14 @@
 """Machines with networks of their own: whose server does a task reach?"""
 
+import json
+import time
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
+from node.runs.questions import RETRY_S
+from tests.support.helpers import until
 from tests.support.machines.bare_lan import Setup, bare_lan
 
 pytestmark = [pytest.mark.ci, pytest.mark.timeout(1200)]  # with debootstrap
@@ -43,6 +48,21 @@ def serving(machine, host):
         (folder / "up").unlink()
 
 
+@contextmanager
+def caller_off(lan):
+    (worker,) = lan.workers
+    lan.first.stop()
+    try:
+        yield
+    finally:
+        lan.first.start()
+        lan.first.call("leoronic_drain")
+        until(
+            "only the worker is ready",
+            lambda: lan.first.ready() == worker.ready() == [worker.address],
+        )
+
+
 def run(lan, options, line):
     script = f"leoronic_run {options} '{line}'"
     code, out, err = lan.first.sh(script, cwd=lan.first.user_home / "work")
@@ -80,10 +100,31 @@ def test_a_run_that_has_connected_waits_to_hear_of_its_callers_servers(lan):
     local = ": </dev/tcp/127.0.0.1/$((8000 + 123)) || echo refused"
     line = f"echo >/dev/udp/{lan.first.address}/9; {gate}; {local}"
     task = lan.first.sh(f"leoronic_add '{line}'", cwd=lan.first.user_home / "work")[1]
-    worker.sh("until [ -e /dev/shm/sent ]; do sleep 0.05; done; sleep 1")
-    lan.first.stop()
-    worker.sh("touch /dev/shm/go; sleep 3")
-    assert worker.state(task.decode().strip()) == "running"
-    lan.first.start()
+    memory = Path(f"/proc/{worker.pid}/root/dev/shm")
+    until("it has sent", (memory / "sent").exists)
+    with caller_off(lan):
+        (memory / "go").touch()
+        time.sleep(3 * RETRY_S)  # A void run would have ended.
+        assert worker.state(task.decode().strip()) == "running"
     assert lan.first.wait(task.decode().strip()) == 0
     assert lan.first.output(task.decode().strip()) == b"refused\n"
+
+
+def test_a_job_that_connects_goes_on_with_its_trace_while_its_caller_is_off(lan):
+    (worker,) = lan.workers
+    memory = Path(f"/proc/{worker.pid}/root/dev/shm")
+    gate = "until sleep 0.05; [ {} = 1 -o {} = 2 -o -e /dev/shm/off ]; do :; done"
+    line = f"echo >/dev/udp/{lan.first.address}/9; {gate}; echo {{}} | rev"
+    script = f"seq 12 | leoronic_map --no-wait --name traced '{line}'"
+    assert lan.first.sh(script, cwd=lan.first.user_home / "work")[0] == 0
+
+    def is_safe():
+        jobs = json.loads(lan.first.call("leoronic_jobs", "--json"))
+        job = next(each for each in jobs if each["name"] == "traced")
+        return (job["done"], job["safe"]) == (2, 12)
+
+    until("the job has a trace", is_safe)
+    with caller_off(lan):
+        (memory / "off").touch()
+        printed = worker.sh("leoronic_wait traced >&2 && leoronic logs traced")[1]
+    assert printed.decode().split() == [str(n)[::-1] for n in range(1, 13)]
