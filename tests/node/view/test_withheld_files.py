@@ -179,6 +179,7 @@ class Job:
             command=line,
             adder="me",
             home=NO_HOME,
+            caller_for=lambda key: "me",
         )
         recorder = SimpleNamespace(void=None, note=lambda *lack: lacks.append(lack))
         host = SimpleNamespace(job_of=job_of, find=find)
