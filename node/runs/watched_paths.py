@@ -8,7 +8,6 @@ since, a later try of the task first makes a backup, as a delivery would.
 from __future__ import annotations
 
 import os
-import shutil
 import stat
 from contextlib import suppress
 from typing import Callable, Iterable
@@ -56,6 +55,8 @@ class WatchedPaths:
                     self._back_up(path)
 
     def _back_up(self, path: str) -> None:
+        import shutil  # Few runs need it, and it loads three compressors.
+
         backup = next(free_names(path, BACKUP))
         try:
             shutil.copy2(path, backup)

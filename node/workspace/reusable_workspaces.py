@@ -13,12 +13,12 @@ from typing import Hashable, Sequence
 
 from node.contents.manifest import Manifest
 from node.workspace.earlier_results import EarlierResults
+from node.workspace.folders_above import FoldersAbove
 from node.workspace.held_disks import HeldDisks
 from node.workspace.layout import Layout
 from node.workspace.loading import load_manifest
 from node.workspace.lower_layers import LowerLayer, SharedLayer, SharedLayers
 from node.workspace.run_files import LINGER_LARGE_S, RunFiles
-from node.workspace.surroundings import Surroundings
 from node.workspace.workspace import WorkspaceDirectory
 
 LINGER_S = 0.3  # a small idle workspace waits this long for the next task
@@ -41,7 +41,7 @@ class ReusableWorkspace:
         self.thread = files.loop.thread()
         self.layout: Layout | None = None  # of the latest run
         self.disks = HeldDisks()  # during a run
-        self.surroundings: Surroundings | None = None  # of a copy at home
+        self.above: FoldersAbove | None = None  # of a copy at home
         self.is_noted = False  # so that it is removed after a crash
         # In a view, the layers beneath the workspace.
         self.own = LowerLayer(WorkspaceDirectory(self.folder + "/own", files.contents))
@@ -77,8 +77,8 @@ class ReusableWorkspace:
 
     def remove(self) -> None:
         """In the thread: remove its folder."""
-        if self.surroundings is not None:
-            self.surroundings.close()
+        if self.above is not None:
+            self.above.close()
         self._owner.files.copies.remove(self.name)
         self._release_shared()
 

@@ -17,12 +17,12 @@ from node.running.interfaces import CollectedRun, FinishedRun, GrantedRun, Prepa
 from node.workspace.changes import Changes
 from node.workspace.copies import run_name
 from node.workspace.earlier_results import ReceivedResults
+from node.workspace.folders_above import FoldersAbove
 from node.workspace.layout import NO_MANIFEST, Layout
 from node.workspace.result_capture import ResultCapture
 from node.workspace.reusable_workspaces import ReusableWorkspace, ReusableWorkspaces
 from node.workspace.run_files import RunFiles
 from node.workspace.snapshot import named_layers
-from node.workspace.surroundings import Surroundings
 from node.workspace.workspace import WorkspaceDirectory
 from records.digests import is_in_place
 from records.ended import INPUT_CHANGED, OUT_OF_ROOM, RESULT_CHANGED, Lack, Void
@@ -242,8 +242,8 @@ class RunDirectory:
         self.slot.workspace.build(layout, self.is_cancelled)
         slot = self.slot
         if self._stands_in and slot.job != self.record.label + self._kind:
-            above = slot.surroundings or Surroundings(slot.folder, slot.folder + ROOT)
-            slot.surroundings = above
+            above = slot.above or FoldersAbove(slot.folder, slot.folder + ROOT)
+            slot.above = above
             above.imitate(self._inner[len(ROOT) :])
 
     def prepared(self) -> PreparedRun:
@@ -334,7 +334,7 @@ class RunDirectory:
         self, run: FinishedRun, changes: Changes | None, capture: ResultCapture
     ) -> CollectedRun:
         """In the thread: store what the run's --results ask for."""
-        above = self.slot.surroundings
+        above = self.slot.above
         if run.is_wanted and above is not None and above.was_used():
             self._changes = None  # So the workspace is not used again.
             return CollectedRun(void=Void(Lack.REAL_PATH, "it uses a folder above"))

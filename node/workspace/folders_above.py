@@ -16,14 +16,12 @@ import os
 from contextlib import suppress
 from itertools import islice
 
-from node.view.places import descent
-
 IN_MEMORY = "/dev/shm"
 NAMES_MAX = 5000  # of one folder; each takes about 10 microseconds
 UNTOUCHED_NS = 0, 10**9  # Linux updates an access time that is before the modification.
 
 
-class Surroundings:
+class FoldersAbove:
     """The folders above a copy, which is within `root`, in a private `folder`."""
 
     def __init__(self, folder: str, root: str) -> None:
@@ -40,7 +38,8 @@ class Surroundings:
 
     def imitate(self, directory: str) -> None:
         """Add the names that are above a directory now, if this disk has links."""
-        above = ["", *descent(directory)][:-1]
+        names = directory.split("/")
+        above = ["/".join(names[:count]) for count in range(1, len(names))]
         for real in above:
             with suppress(OSError):
                 self._fill(real)
