@@ -44,14 +44,16 @@ class TestWithHelpers:
         assert places == {(machine.name, row.where is DIRECT)}
 
     def test_direct_keeps_a_job_from_the_helpers(self, lan):
-        places = compare(lan.first, ROWS["a file above"], True, "--direct")
+        row = ROWS["a file above"]._replace(options="--direct")
+        places = compare(lan.first, row, occupies_home=True)
         assert places == {(lan.first.name, True)}
 
     def test_with_any_programs_the_helper_without_views_takes_part(self, lan):
         with_views, without = lan.workers
         lan.first.call("leoronic_drain", with_views.address)
         try:
-            places = compare(lan.first, ROWS["tools"], True, "--programs any")
+            row = ROWS["tools"]._replace(options="--programs any")
+        places = compare(lan.first, row, occupies_home=True)
         finally:
             lan.first.call("leoronic_undrain", with_views.address)
         assert places == {(without.name, False)}
