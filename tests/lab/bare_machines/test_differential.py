@@ -53,7 +53,7 @@ class TestWithHelpers:
         lan.first.call("leoronic_drain", with_views.address)
         try:
             row = ROWS["tools"]._replace(options="--programs any")
-        places = compare(lan.first, row, occupies_home=True)
+            places = compare(lan.first, row, occupies_home=True)
         finally:
             lan.first.call("leoronic_undrain", with_views.address)
         assert places == {(without.name, False)}

@@ -158,7 +158,8 @@ def test_a_set_id_program_in_a_source_keeps_no_build_at_home(caller):
     assert caller.check("leoronic_run make -s a.o; ls") == "a.c\na.o\n"
     script = "mkdir ../bin; cp /bin/true ../bin/mine; PATH=${PWD%/*}/bin:$PATH\n"
     told = caller.sh(script + "leoronic_run --dry-run 'mine; passwd'")[2]
-    assert f"{caller.node.address} in a plain workspace" in told
+    assert caller.node.address in told and "in a plain workspace" in told
+    assert caller.worker.address not in told
 
 
 @in_ways(Way.PLAIN, Way.DIRECTORY)
