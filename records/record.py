@@ -481,7 +481,12 @@ class Record:
         return self.runs[run_key].detail.get("behind", run_key)
 
     def caller_for(self, run_key: str) -> str:
-        """Return the id of its caller's node, which for a ghost changes at a start."""
+        """Return the id of the node that has its inputs; a ghost's changes at a start.
+
+        The caller in a nested task's grant is that of its parent.
+        """
+        if self.needs.submitter is not None and self.needs.submitter.is_nested:
+            return self.home.node
         return self.runs[run_key].detail.get("caller", self.home.node)
 
     def rivals(self, run_key: str) -> list[Run]:

@@ -13,17 +13,9 @@ from typing import Iterator, Mapping
 from commands.bash import compilers
 from leoronic.shared.tree import Outside, Tree
 from node.software import probing, system
+from node.software.job_setting import MODULE_PATHS
 from records.submitter import COMPILER, ENVIRONMENT, LOCALE, PATH, requirement
 
-# Variables that add directories of modules, each with the programs that search them.
-MODULE_PATHS = {
-    "PYTHONPATH": r"(?:python|pypy)[\d.]*",
-    "PERL5LIB": "perl",
-    "R_LIBS": "R|Rscript",
-    "R_LIBS_USER": "R|Rscript",
-    "RUBYLIB": "ruby",
-    "NODE_PATH": "node|nodejs",
-}
 COLLATING = ("sort", "comm", "join")  # their results depend on the locale's order
 
 

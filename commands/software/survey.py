@@ -18,13 +18,13 @@ from commands.bash import known_programs
 from commands.port.remote_work import Json, WorkSite
 from commands.software.called import BUILTINS, CalledPrograms
 from commands.software.code_variables import Code
-from commands.software.dependencies import MODULE_PATHS, dependencies_of, is_inside
+from commands.software.dependencies import dependencies_of, is_inside
 from commands.software.native_flags import builds_for_processor
 from leoronic.shared.tree import Outside, Tree
 from node.contents.content_store import ContentStore
 from node.contents.hashing import digest_of
 from node.software import likeness, probing, profile
-from node.software.job_setting import OF_ONE_MACHINE
+from node.software.job_setting import MODULE_PATHS, OF_ONE_MACHINE
 from node.software.system import processor_features
 from node.view.caller.privileged import has_capabilities, is_set_id
 from records.checks import canonical

@@ -10,6 +10,7 @@ from node.loop import Loop, clock
 from node.running.interfaces import LackRecorder, PreparedRun
 from node.software import old_processor, probing, profile, system
 from node.software.job_setting import (
+    MODULE_PATHS,
     JobSetting,
     setting_at_home,
     setting_elsewhere,
@@ -82,7 +83,8 @@ class Equipment:
         recorder.note(setting.missing_path, Lack.PATH)
         recorder.note(LOST if setting.is_lost else "", Lack.VERSION)
         variables = dict(setting.variables)
-        is_fragile = setting.redirected and SPLIT_BY_BASH.search(task.directory)
+        expanded = setting.redirected.keys() - MODULE_PATHS.keys()
+        is_fragile = expanded and SPLIT_BY_BASH.search(task.directory)
         if task.stray_path and is_fragile:
             recorder.note("a variable has the path of its directory", Lack.REAL_PATH)
         if task.stray_path or not setting.is_callers:  # The directory has another path.

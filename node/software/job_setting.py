@@ -24,6 +24,15 @@ OF_ONE_MACHINE = re.compile(
     + OF_DEVICES.pattern
 )
 OF_LOCALE = re.compile(r"LANG|LANGUAGE|LC_\w+")
+# Variables that add directories of modules, each with the programs that search them.
+MODULE_PATHS = {
+    "PYTHONPATH": r"(?:python|pypy)[\d.]*",
+    "PERL5LIB": "perl",
+    "R_LIBS": "R|Rscript",
+    "R_LIBS_USER": "R|Rscript",
+    "RUBYLIB": "ruby",
+    "NODE_PATH": "node|nodejs",
+}
 THREADS = "OMP_NUM_THREADS"
 PLAIN_LOCALE = "C.UTF-8"  # replaces one that is not installed
 
