@@ -297,10 +297,19 @@ class Sandbox:
         """Return a run's "out" or "err" so far, or its file. KeyError: it has ended."""
         batch = self.runs[run_key]
         batch.changed.set()  # Something may be waiting in its pipes.
-        if self.is_void(run_key):  # What it prints from now on is wrong.
-            raise KeyError(run_key)
         output = batch.run.capture.err if which == "err" else batch.run.capture.out
         return output.path if output.is_large else output.head
+
+    async def vouch_for(self, run_key: str) -> None:
+        """Raise KeyError unless a run goes on, and has lacked nothing until now.
+
+        What it prints after a lack is wrong, and cannot be taken back from a pipe.
+        """
+        batch = self.runs[run_key]
+        if not self.is_void(run_key) and batch.task and batch.task.catch_up:
+            await batch.task.catch_up()
+        if self.is_void(run_key) or batch.run.capture.out.has_sought:
+            raise KeyError(run_key)
 
     # --- ranges -----------------------------------------------------------------------
 
@@ -451,7 +460,7 @@ class Sandbox:
             del waiting[:count]
         else:
             run.capture.connect(partial(slot.launch, task, own))
-        batch.shares_mounts = task.shares_mounts
+        batch.task = task
         run.capture.out.sought = os.fsencode(task.stray_path)
         batch.execution = self.supervisor.execute(slot, batch.changed.set)
         batch.execution.observer = task.observer

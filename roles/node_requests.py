@@ -99,6 +99,9 @@ class Requests:
     ) -> Fields:
         """Return a piece of a running task's output. `is_final`: for a pipe or file."""
         output = self._owner.sandbox.live_output(run, which)
-        if output and is_final and not self._owner.core.executor.commit_to(run):
-            raise KeyError(run)  # as if it had ended
-        return await piece_of(output, offset, self._owner.store.disk)
+        piece = await piece_of(output, offset, self._owner.store.disk)
+        if piece["body"]:
+            await self._owner.sandbox.vouch_for(run)
+            if is_final and not self._owner.core.executor.commit_to(run):
+                raise KeyError(run)  # as if it had ended
+        return piece

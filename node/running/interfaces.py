@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import Callable, Container, Mapping, Sequence
+from typing import Awaitable, Callable, Container, Mapping, Sequence
 
 from records.compat import NamedTuple, Protocol
 from records.ended import Lack, Void
@@ -116,6 +116,8 @@ class PreparedRun(NamedTuple):
     stray_path: str = ""  # It is void if it prints this name of its workspace.
     copy_filter: Sequence[tuple[str, str]] = ()  # its modules, for a run without a view
     observer: RunObserver | None = None
+    # Waits until the recorder knows of the lacks that `RunWay.drain` cannot see.
+    catch_up: Callable[[], Awaitable[None]] | None = None
 
     @property
     def binding(self) -> SlotBinding:

@@ -27,6 +27,7 @@ from node.view.worker.known_jobs import KnownJob
 from node.view.worker.view_keeper import ViewKeeper
 from node.workspace.dummy_files import EVERYTHING
 from node.workspace.earlier_results import ReceivedResults
+from node.workspace.folders_above import USED_ABOVE
 from node.workspace.layout import Layout
 from node.workspace.reusable_workspaces import ReusableWorkspaces
 from node.workspace.run_directory import RunDirectory
@@ -100,9 +101,8 @@ class DummyWay:
         if self._watched >= 0:
             directory.files.loop.watch(self._watched, self.drain)
         self.drain()
-        return self._questions.in_copy(
-            directory.prepared(), directory.files.is_untrusted
-        )
+        task = directory.prepared()._replace(catch_up=self._catch_up)
+        return self._questions.in_copy(task, directory.files.is_untrusted)
 
     def _on_denied(self, why: str, path: str) -> None:
         scope = self._job.index.scope
@@ -196,6 +196,12 @@ class DummyWay:
         self._on_used(dummies.tripped())
         top = self._job.index.scope.directory
         self._questions.on_opened([child_of(top, p) for p in dummies.take_opened()])
+
+    async def _catch_up(self) -> None:
+        slot = self._directory.slot
+        if slot.above is not None and await slot.thread.submit(slot.above.was_used):
+            self._recorder.note(USED_ABOVE, Lack.REAL_PATH)
+        await self._questions.checked()
 
     def _on_used(self, path: str) -> None:
         job = self._job

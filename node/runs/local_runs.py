@@ -14,7 +14,7 @@ from typing import Callable, Mapping, Sequence
 from node.futures import Activity, Event
 from node.loop import Loop, clock
 from node.running.execution import Execution
-from node.running.interfaces import GrantedRun, Workspaces
+from node.running.interfaces import GrantedRun, PreparedRun, Workspaces
 from node.running.output_capture import OutputCapture
 from node.running.slots import QuickEnd
 from node.running.storage_guard import RoomLog
@@ -84,14 +84,15 @@ class RunBatch:
         self.followers: list[LocalRun] = []  # launched, until the last run is known
         self.quick: list[tuple[LocalRun, QuickEnd]] = []  # yet to be collected
         self.execution: Execution | None = None  # once it has been launched
-        self.shares_mounts = False  # see PreparedRun; once it has been launched
+        self.task: PreparedRun | None = None  # likewise
         self.room = RoomLog()
         self._began_at = clock()
 
     @property
     def may_have_effects(self) -> bool:
         """Whether the user could tell that it has run, if it were repeated."""
-        return self.shares_mounts or self.run.capture.out.size > 0 or self._must_wait()
+        shares_mounts = self.task is not None and self.task.shares_mounts
+        return shares_mounts or self.run.capture.out.size > 0 or self._must_wait()
 
     def _must_wait(self) -> bool:
         is_wanted = self.watch.void is None and self.run.stop is None

@@ -83,9 +83,9 @@ class Questions:
         self._recorder = recorder
         self._open: list[LoopFuture[None]] = []
         self.locked: Void | None = None  # It may concern any of the batch's runs.
-        self.checked: LoopFuture[None] = LoopFuture()  # all files opened so far
-        self.checked.resolve(None)
-        self._opened: list[str] = []
+        self._checked: LoopFuture[None] = LoopFuture()  # all files opened so far
+        self._checked.resolve(None)
+        self._opened: list[str] = []  # The next check takes these.
         self._workspace = ""  # of a copy
         self._keeps_servers = job.is_local or way is Way.LOCAL or _asks_for_node(record)
 
@@ -111,10 +111,16 @@ class Questions:
 
     def on_opened(self, paths: Sequence[str]) -> None:
         """Check the originals of some files that a run has opened."""
+        is_planned = bool(self._opened)
         self._opened += filter(self._job.index.scope.may_be_locked, paths)
-        if self._opened and self.checked.is_done:
-            self.checked = self._begin()
-            spawn(self._check_opened())
+        if self._opened and not is_planned:
+            earlier = self._checked
+            self._checked = self._begin()
+            spawn(self._check_opened(earlier, self._checked))
+
+    async def checked(self) -> None:
+        """Wait until the files that have been opened so far are checked."""
+        await self._checked
 
     async def settled(self) -> None:
         """Wait until the recorder knows all that the questions so far reveal."""
@@ -227,20 +233,23 @@ class Questions:
         is_callers = self._way is Way.FULL or is_within(path, scope.directory)
         return is_callers and path[0] == "/" and not cache_around(path, scope.home)
 
-    async def _check_opened(self) -> None:
-        """Ask about them all, one request at a time."""
+    async def _check_opened(
+        self, earlier: LoopFuture[None], done: LoopFuture[None]
+    ) -> None:
+        """After the earlier check, ask about them all, one request at a time."""
         top = self._job.index.scope.directory
+        await earlier
+        opened, self._opened = self._opened, []
         try:
-            while self._opened and self.locked is None:
-                paths = self._opened[:CHECKED_MAX]
-                del self._opened[:CHECKED_MAX]
+            while opened and self.locked is None:
+                paths, opened = opened[:CHECKED_MAX], opened[CHECKED_MAX:]
                 # The directory of a nested job is on another node than the rest.
                 await self._check_locks(top, [p for p in paths if is_within(p, top)])
                 await self._check_locks(
                     "/", [p for p in paths if not is_within(p, top)]
                 )
         finally:
-            self.checked.resolve(None)
+            done.resolve(None)
 
     async def _check_locks(self, top: str, paths: Sequence[str], own: str = "") -> None:
         if not paths:

@@ -140,7 +140,9 @@ class ViewWay:
                 "TMPDIR" not in task.variables,
             )
             view = view._replace(sealing=sealing)
-        return self._in_view(task, view)._replace(observer=self._questions)
+        return self._in_view(task, view)._replace(
+            observer=self._questions, catch_up=self._questions.checked
+        )
 
     async def _check_lent(self, lent: LentInputs, shown: str) -> None:
         """Check the lent inputs before the first run, and void it if one changed."""
@@ -324,7 +326,7 @@ class ViewWay:
             unanswered = session.void_by_silence()
         questions = self._questions
         if questions is not None:  # The server's answer has followed its last news.
-            await (questions.settled() if is_over else questions.checked)
+            await (questions.settled() if is_over else questions.checked())
         of_all = unanswered or (questions.locked if questions else None)
         noted = self._recorder.void
         if noted and noted.kind is Lack.MOUNT and unanswered:

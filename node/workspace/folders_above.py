@@ -16,6 +16,7 @@ import os
 from contextlib import suppress
 from itertools import islice
 
+USED_ABOVE = "it uses a folder above"
 IN_MEMORY = "/dev/shm"
 NAMES_MAX = 5000  # of one folder; each takes about 10 microseconds
 UNTOUCHED_NS = 0, 10**9  # Linux updates an access time that is before the modification.

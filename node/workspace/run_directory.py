@@ -17,7 +17,7 @@ from node.running.interfaces import CollectedRun, FinishedRun, GrantedRun, Prepa
 from node.workspace.changes import Changes
 from node.workspace.copies import run_name
 from node.workspace.earlier_results import ReceivedResults
-from node.workspace.folders_above import FoldersAbove
+from node.workspace.folders_above import USED_ABOVE, FoldersAbove
 from node.workspace.layout import NO_MANIFEST, Layout
 from node.workspace.result_capture import ResultCapture
 from node.workspace.reusable_workspaces import ReusableWorkspace, ReusableWorkspaces
@@ -337,7 +337,7 @@ class RunDirectory:
         above = self.slot.above
         if run.is_wanted and above is not None and above.was_used():
             self._changes = None  # So the workspace is not used again.
-            return CollectedRun(void=Void(Lack.REAL_PATH, "it uses a folder above"))
+            return CollectedRun(void=Void(Lack.REAL_PATH, USED_ABOVE))
         patterns = conditions.split_list(run.record.needs.results or "")
         if changes is None or not patterns:
             return CollectedRun()

@@ -186,7 +186,7 @@ exit $code
 
 
 def combined(seed):
-    """Return a row that is made of two to four others."""
+    """Return a row that is made of two to four others, and is read while it runs."""
     chance = random.Random(seed)
     rows = [row for row in ROWS.values() if row.combines and "Rscript" not in row.needs]
     parts = chance.sample(rows, chance.randint(2, 4))
@@ -196,7 +196,7 @@ def combined(seed):
         for number, part in enumerate(parts)
     ]
     return Row(
-        "; ".join(pieces),
+        "; ".join([*pieces, "sleep 0.3"]),
         max(part.where for part in parts),
         any(part.is_direct_without_views for part in parts),
         "\n".join(part.setup for part in parts),

@@ -237,6 +237,13 @@ def test_a_computed_path_above_leads_to_the_real_files(node, options, line):
     assert (node.work.parent / "conf").exists() != line.startswith("rm")
 
 
+@pytest.mark.parametrize("size", [1, 100_000], ids=["short", "long"])
+def test_what_a_copy_prints_after_it_has_looked_above_is_not_passed_on(node, size):
+    line = f"cat {UP}/conf 2>&- || {{ seq {size}; sleep 20; }}"
+    code, out, err = sh(node, f"echo 9 >../conf; leoronic_run '{line}'")
+    assert (code, out) == (0, "9\n"), err
+
+
 def test_a_name_that_is_not_above_leaves_a_job_in_its_copies(node):
     line = f"test -e {UP}/absent || echo ${{PWD##*/}} {{}}"
     code, out, err = sh(node, f"leoronic_map '{line}' -- 1 2")
