@@ -72,7 +72,8 @@ FILES = {
 VENV = """python3 -m venv --without-pip ../venv; . ../venv/bin/activate
 echo RATE = 7 >"$(echo ../venv/lib/*/site-packages)/extra.py"
 """
-SERVER = """python3 -u -m http.server -b 127.0.0.1 0 >~/server.log 2>&1 &
+SERVER = """: >~/server.log
+python3 -u -m http.server -b 127.0.0.1 0 >~/server.log 2>&1 &
 trap "kill $!; rm port" EXIT
 until grep -oP 'port \\K\\d+' ~/server.log >port; do sleep 0.05; done
 """
@@ -225,7 +226,7 @@ def compare(machine, row, occupies_home):
     values = " ".join(map(shlex.quote, VALUES))
     line = shlex.quote(row.line.replace("{}", '"$1"'))
     expected, err = _outcome(machine, row, LOOP.format(values=values, line=line))
-    assert not err, "the line prints an error in a local loop"
+    assert not err, "the line prints an error in a local loop: " + err
     call = f"leoronic_map --name case {row.options}"
     script = f"{call} {shlex.quote(row.line)} -- {values}"
     if occupies_home:
