@@ -108,7 +108,7 @@ def test_on_the_scripts_machine(node, tmp_path, where):
     check_reuse(node, tmp_path, path, where.strip("./"))
 
 
-@pytest.mark.parametrize("views, where", [(True, "../data"), (False, ".unsent")])
+@pytest.mark.parametrize("views, where", [(True, "../data"), extra(False, ".unsent")])
 def test_on_another_machine(tmp_path_factory, views, where):
     with distant_cluster(tmp_path_factory, first=233, views=views) as cluster:
         check_reuse(cluster.home, cluster.top, where, "far")

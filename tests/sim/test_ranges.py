@@ -10,6 +10,7 @@ from records.record import RANGE_S, Phase, State
 from tests.sim.homes import WIFI, WIRED, Home
 from tests.sim.scenes import begun, finish
 from tests.sim.test_placement import submit
+from tests.support.tiers import extra_after
 
 
 def tasks_of(world, name="a"):
@@ -168,6 +169,6 @@ def run_with_faults(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", extra_after(2, range(6)))
 def test_no_fault_loses_a_task_of_a_range_or_breaks_a_promise(seed):
     run_with_faults(seed)

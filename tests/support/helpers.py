@@ -46,6 +46,12 @@ class Told(list):
         return [args for method, args in self if method == name]
 
 
+def cache_folder():
+    """Return the folder in which tests/run keeps its environments between runs."""
+    script = 'source "$0"; cache_folder', str(CHECKOUT / "tests/environments.bash")
+    return Path(subprocess.check_output(["bash", "-c", *script], text=True).strip())
+
+
 def copy_program(to, source=CHECKOUT):
     """Copy the program to a folder that does not exist yet; return that folder.
 

@@ -17,7 +17,7 @@ from records.needs import File
 from records.record import UNFINISHED, Phase, State
 from tests.support.fakes.scheduler_bench import Bench, W, matches
 from tests.support.helpers import calls_of
-from tests.support.tiers import extra, seed_tiers, slow
+from tests.support.tiers import extra, seed_tiers
 
 MIB = 1 << 20
 GPU, USB = "worker:tag gpu", "worker:tag usb"
@@ -418,7 +418,7 @@ KINDS = {
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("many", [1000, slow(10000)])
+@pytest.mark.parametrize("many", [1000, extra(10000)])
 @pytest.mark.parametrize("kind", sorted(KINDS))
 def test_placing_a_task_costs_the_same_with_many_waiting_as_with_100(kind, many):
     costs = []

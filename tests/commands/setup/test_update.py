@@ -154,7 +154,7 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_re
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", SINCE_1_5, ids=lambda each: each.commit)
+@pytest.mark.parametrize("release", newest_in_ci(SINCE_1_5), ids="{0.commit}".format)
 def test_a_running_script_of_a_release_makes_its_first_pool_after_an_update(release):
     node = Member()
     give_release(node, release)

@@ -215,6 +215,7 @@ def deliver_and_crash(machine, ended, step):
 @pytest.mark.parametrize("stays_open", [True, False])
 @pytest.mark.parametrize("ending", ["true", "false"])
 @pytest.mark.parametrize("result", ["oldest", "newest"])
+@pytest.mark.rotates("result")
 @pytest.mark.slow
 def test_a_delivery_can_be_repeated_after_a_crash(tmp_path, result, ending, stays_open):
     for step in count():

@@ -22,7 +22,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.clusters.nodes import Member
-from tests.support.helpers import CHECKOUT, until
+from tests.support.helpers import cache_folder, until
 
 psutil = pytest.importorskip("psutil")
 
@@ -75,9 +75,7 @@ def output(*words, **more):
 
 def unpacked(packages=PACKAGES):
     """Return the directory with the packages that the host lacks; fetch them once."""
-    script = 'source "$0"; cache_folder'
-    cache = output("bash", "-c", script, str(CHECKOUT / "tests/environments.bash"))
-    folder = Path(cache.strip(), "slurm-%d" % zlib.crc32(" ".join(packages).encode()))
+    folder = Path(cache_folder(), "slurm-%d" % zlib.crc32(" ".join(packages).encode()))
     if not folder.exists():
         plan = output("apt-get", "-s", "install", "--no-install-recommends", *packages)
         lines = [line.split() for line in plan.splitlines()]

@@ -5,7 +5,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from tests.support.helpers import CHECKOUT
+from tests.support.helpers import cache_folder
 
 # Lists of its own leave the system's as they are.
 FETCH = """
@@ -22,8 +22,7 @@ dpkg-source --no-check --skip-patches -x ./*.dsc tree
 
 def source_package(name):
     """Return the folder with a package's sources, without Debian's patches."""
-    script = 'source "$0"; cache_folder', str(CHECKOUT / "tests/environments.bash")
-    cache = subprocess.check_output(["bash", "-c", *script], text=True).strip()
+    cache = str(cache_folder())
     folder = Path(cache, "source-" + name)
     if not folder.exists():
         with tempfile.TemporaryDirectory(dir=cache) as scratch:

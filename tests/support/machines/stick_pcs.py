@@ -22,7 +22,7 @@ from functools import lru_cache
 from pathlib import Path
 
 from tests.support import requires
-from tests.support.helpers import CHECKOUT, until
+from tests.support.helpers import CHECKOUT, cache_folder, until
 from tests.support.machines import netlab
 from tests.support.machines.bare_lan import bare_lan
 from tests.support.machines.old_computer import BOOT_S, QEMU
@@ -39,14 +39,11 @@ TEXT_MEMORY = {"val": 0xB8000, "size": 2 * 80 * 25}
 @lru_cache()
 def cache():
     """Return the tests' cache, once it has a base system. The LAN has no mirror."""
-    script = "source tests/environments.bash; cache_folder"
-    found = subprocess.check_output(
-        ["bash", "-c", script], cwd=str(CHECKOUT), text=True
-    )
+    found = str(cache_folder())
     code = "from commands.boot.base_system import provided\nwith provided(): pass"
-    environ = {**os.environ, "XDG_CACHE_HOME": found.strip()}
+    environ = {**os.environ, "XDG_CACHE_HOME": found}
     subprocess.run([sys.executable, "-c", code], cwd=CHECKOUT, env=environ, check=True)
-    return Path(found.strip())
+    return Path(found)
 
 
 class StickPc:

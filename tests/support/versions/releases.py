@@ -12,11 +12,12 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from hashlib import sha256
 from pathlib import Path
 from typing import NamedTuple
 
 from tests.support import requires
-from tests.support.helpers import CHECKOUT
+from tests.support.helpers import CHECKOUT, cache_folder
 from tests.support.tiers import extra
 
 
@@ -54,16 +55,25 @@ def checkout(commit):
     The folder is shared by all tests of this process and removed when it exits.
     """
     requires.history()
+    folder = Path(tempfile.mkdtemp(prefix="leoronic %s " % commit))
+    atexit.register(shutil.rmtree, str(folder), ignore_errors=True)
     git = ["git", "-c", "safe.directory=*", "-C", str(CHECKOUT)]
     archive = subprocess.run([*git, "archive", commit], capture_output=True)
     assert archive.returncode == 0, (
         "the upgrade tests need the whole git history (git fetch --unshallow): %s"
         % archive.stderr.decode(errors="replace")
     )
-    folder = Path(tempfile.mkdtemp(prefix="leoronic %s " % commit))
-    atexit.register(shutil.rmtree, str(folder), ignore_errors=True)
     extract = ["tar", "-x", "--exclude=tests", "-C", str(folder)]
     subprocess.run(extract, input=archive.stdout, check=True)
-    # Otherwise each copy of the folder compiles it again.
-    subprocess.run([sys.executable, "-m", "compileall", "-qq", str(folder)])
+    _add_bytecode(folder, sha256(archive.stdout).hexdigest()[:16])
     return folder
+
+
+def _add_bytecode(folder, digest):
+    """Compile a release once, since each of its copies would otherwise take seconds."""
+    kept = cache_folder() / f"bytecode-{digest}-{sys.implementation.cache_tag}.tar"
+    script = """exec 9>"$0.lock"; flock 9
+        [[ -f $0 ]] && exec tar -xf "$0"
+        "$1" -m compileall -qq .
+        find . -name '*.pyc' | tar -cf "$0.new" -T - && mv "$0.new" "$0" """
+    subprocess.run(["bash", "-c", script, kept, sys.executable], cwd=folder, check=True)
