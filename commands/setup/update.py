@@ -14,7 +14,7 @@ from typing import Sequence
 
 from commands.port.errors import Refused, UsageError
 from commands.port.wording import quoted
-from commands.setup import client, rollout, ssl_check
+from commands.setup import client, rollout
 from node import program
 from node.terminal import say, show
 from node.update import UpdateError, last_line, trial
@@ -48,7 +48,6 @@ def update(arguments: Sequence[str]) -> int:
     archive = _archive_of(folder)
     try:
         _try_here(archive)
-        ssl_check.check(RETURN_S, os.getpid())
         return int(any([_report(each) for each in rollout.roll_out(archive, RETURN_S)]))
     except UpdateError as error:
         raise Refused(f"nothing was changed, because {error}") from None

@@ -1,7 +1,6 @@
 """Whether this Python can encrypt links, and which cipher its OpenSSL prefers.
 
 This module imports nothing of ours and, until it is asked, nothing that loads OpenSSL.
-Its text also runs alone on the nodes of version 1.2, before they are updated.
 """
 
 import os

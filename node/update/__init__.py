@@ -24,7 +24,6 @@ STAGED = "new"  # the unpacked version
 TRIAL_STATE = "trial"  # the copy of the state directory that a trial uses
 PREVIOUS = "previous"  # the files that the last update replaced
 OUTCOME = "outcome"  # the ticket, a newline, and the problem if there was one
-BY_RELEASE_1_2 = "by-1.2"  # marks an update that this release has tried to install
 FORMER_MANUAL = "former-manual"  # no file; `leftovers` names it if those pages remain
 FORMER_LAYOUT = "former-layout"  # likewise, if any of FORMER_SCRIPTS remains
 
@@ -60,7 +59,7 @@ def leftovers(home: str) -> list[str]:
         names = os.listdir(os.path.join(home, FOLDER))
     except OSError:
         return []
-    temporary = STAGED, TRIAL_STATE, BY_RELEASE_1_2
+    temporary = STAGED, TRIAL_STATE
     found = [name for name in names if name in temporary or ARCHIVE in name]
     if PREVIOUS in names:
         if os.path.exists(f"{program.FOLDER}/{FORMER_PAGES[-1]}"):

@@ -15,7 +15,6 @@ from typing import Sequence
 from node import program
 from node.disk import discard
 from node.update import (
-    BY_RELEASE_1_2,
     FOLDER,
     FORMER_LAYOUT,
     FORMER_MANUAL,
@@ -25,15 +24,12 @@ from node.update import (
     switching,
 )
 from node.update.replacing import journal_of
-from node.update.sources import Sources
 
 
 def main(arguments: Sequence[str]) -> None:
     """Remove these names, and a journal that was not committed."""
     home, *names = arguments
     previous = f"{home}/{FOLDER}/{PREVIOUS}"
-    if BY_RELEASE_1_2 in names:
-        _restore_users_modules(previous)
     if FORMER_MANUAL in names:
         _move_out(FORMER_PAGES, previous)
     if FORMER_LAYOUT in names:
@@ -53,15 +49,3 @@ def _move_out(paths: Sequence[str], previous: str) -> None:
             with suppress(OSError):
                 os.makedirs(os.path.dirname(f"{previous}/{path}"), exist_ok=True)
                 shutil.move(f"{program.FOLDER}/{path}", f"{previous}/{path}")
-
-
-def _restore_users_modules(previous: str) -> None:
-    """Put back the user's Python files, which version 1.2 takes for obsolete ones."""
-    removed = [
-        path
-        for path in program.list_files(previous)
-        if not os.path.lexists(f"{program.FOLDER}/{path}")
-    ]
-    needed = Sources(program.FOLDER, earlier=previous).needed if removed else set()
-    for path in set(removed) - needed:
-        shutil.copy(f"{previous}/{path}", f"{program.FOLDER}/{path}")

@@ -21,10 +21,7 @@ from typing import Iterable, Iterator
 from node import program
 from node.program import CLIENT
 
-STARTED = ("comrade", "ghost", "leoronic.joblib")
-_POOL_TASK, _POOL_TASK_OF_1_2 = "leoronic.on_node.task", "leoronic.task"
-# The launcher of version 1.2 starts two programs without naming them in full.
-_LAUNCHED_BY_1_2 = 'become "commands.$1"', ("join", "update")
+STARTED = ("comrade", "ghost", "leoronic.joblib", "leoronic.on_node.task")
 _PACKAGE = "(?:cluster|commands|node|python|records|roles)"
 _MODULE = re.compile(rf'(?<!b)"({_PACKAGE}(?:\.[a-z]\w*)+)"')
 _SCRIPT = re.compile(rf'["/]({_PACKAGE}(?:/\w+)+)\.py"')
@@ -36,47 +33,35 @@ _ANY_NAME = "__getattr__"  # A module that defines this may supply any name.
 
 
 class Sources:
-    """The files that one version needs.
+    """The files that one version needs."""
 
-    `earlier` is a folder whose files take the place of those in `folder`.
-    """
-
-    def __init__(self, folder: str, earlier: str = "") -> None:
+    def __init__(self, folder: str) -> None:
         self.needed: set[str] = set()  # relative paths of Python files that exist
         self.faults: set[str] = set()  # sentences about what is missing or broken
-        self._folders = [earlier, folder] if earlier else [folder]
+        self._folder = folder
         self._globals: dict[str, set[str]] = {}  # by path
         self._unread: list[str] = []
         launcher = self._text_of(program.LAUNCHER)
         for path in _LOADED.findall(launcher):
-            if not self._find(path):
+            if not self._has(path):
                 self.faults.add(f"{path} is missing")
-        launched = _LAUNCHED.findall(launcher)
-        line, verbs = _LAUNCHED_BY_1_2
-        if line in launcher:
-            launched += [f"commands.{verb}" for verb in verbs]
-        launched.append(_POOL_TASK_OF_1_2 if line in launcher else _POOL_TASK)
-        for module in (*STARTED, *launched):
+        for module in (*STARTED, *_LAUNCHED.findall(launcher)):
             self._need(_from_top(module))
         while self._unread:
             self._follow(self._unread.pop())
 
-    def _find(self, path: str) -> str:
-        places = (f"{folder}/{path}" for folder in self._folders)
-        return next(filter(os.path.isfile, places), "")
+    def _has(self, path: str) -> bool:
+        return os.path.isfile(f"{self._folder}/{path}")
 
     def _text_of(self, path: str) -> str:
-        found = self._find(path)
-        return program.read(found).decode(errors="replace") if found else ""
+        if not self._has(path):
+            return ""
+        return program.read(f"{self._folder}/{path}").decode(errors="replace")
 
     def _path_of(self, module: str) -> str:
-        """Return a module's file. An earlier module hides a later package."""
+        """Return a module's file, or ''."""
         base = module.replace(".", "/")
-        for folder in self._folders:
-            for path in (f"{base}/__init__.py", f"{base}.py"):
-                if os.path.isfile(f"{folder}/{path}"):
-                    return path
-        return ""
+        return next(filter(self._has, (f"{base}/__init__.py", f"{base}.py")), "")
 
     def _need(self, module: str) -> None:
         """Note a module and its packages, or that it is missing."""

@@ -1,7 +1,6 @@
 """`leoronic update` on real nodes, each with a folder of its own."""
 
 import os
-import socket
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from shlex import quote
@@ -16,11 +15,11 @@ from tests.support.clusters.nodes import Cluster, Member
 from tests.support.helpers import CHECKOUT, copy_program, until
 from tests.support.tiers import extra
 from tests.support.versions.releases import (
-    SINCE_1_2,
     SINCE_1_3,
     SINCE_1_5,
     V1_2,
     V1_3,
+    V1_6,
     newest_in_ci,
 )
 from tests.support.versions.updates import (
@@ -37,9 +36,9 @@ from tests.support.versions.updates import (
 
 pytestmark = pytest.mark.timeout(300)
 ONCE_OR_TWICE = [
-    *(pytest.param(each, False, id=each.commit) for each in (V1_2, SINCE_1_2[-1])),
-    *(extra(each, False, id=each.commit) for each in SINCE_1_2[1:-1]),
-    *(extra(each, True, id=f"{each.commit}, twice") for each in SINCE_1_2),
+    pytest.param(V1_6, False, id=V1_6.commit),
+    *(extra(each, False, id=each.commit) for each in SINCE_1_3[:-1]),
+    *(extra(each, True, id=f"{each.commit}, twice") for each in SINCE_1_3),
 ]
 OWN_LINES = b"\tgreet() {\n\t\tleoronic_add_tag mine\n}\n\tgreet\n"
 # Appended to comrade.py: on one node, it wrecks the real state and then fails.
@@ -50,16 +49,6 @@ if os.environ["LEORONIC_ADDRESS"] == "%s":
     open(os.environ["LEORONIC_HOME"] + "/format", "w").write("99")
     raise ValueError("the migration went wrong")
 """
-# In the launcher: the trial with a node's own state lasts until a test ends it.
-SLOW_TRIAL = """
-if [[ $1 == get_tags && $LEORONIC_HOME == *'state of node' ]]; then
-	touch "$HOME/trying"
-	while [[ -e $HOME/trying ]]; do sleep 0.1; done
-	{ read -r _ && read -r _ && read -r pid; } <"$LEORONIC_HOME/control"
-	kill -9 "$pid"
-	exit 1
-fi
-prepare"""
 POOL_SCRIPT = """
 from leoronic import Cluster
 
@@ -100,16 +89,11 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_re
         give_release(node, release)
     (first.program / "commands/mine.py").write_text("mine")
     expected = set(program.list_files())
-    if release is V1_2:  # Its Python clients stay. Later releases remove theirs.
-        released = program.list_files(str(first.program))
-        expected.update(path for path in released if path.startswith("python/"))
-        expected.remove("CHANGELOG.md")  # It installs only the names that it knows.
     with cluster:
         ghost.start()
         line = cluster.ledger.task("t{}", gated=True) + "; echo {} >{}.out"
         first.call("leoronic_map", "--no-wait", "--name", "job", line, "--", *"12345")
         until("every node is busy", lambda: len(cluster.ledger.running()) == 3)
-        (on_ghost,) = cluster.ledger.running_on(ghost)
         with adding(cluster.nodes[1]) as (added, _):
             code, out, err = first.ask("update", str(CHECKOUT), timeout=200)
         assert (code, out.count(b": updated")) == (0, 3), err
@@ -120,11 +104,7 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_re
         ready = [row for row in first.members().values() if row["state"] == "ready"]
         assert [row["version"] for row in ready] == [VERSION] * 3
         until("all tasks are known", lambda: first.states().keys() >= set(added))
-        assert not [task for task in first.states() if task.startswith("ssl-check")]
-        # A ghost of 1.2 may stop after its comrade, and so lose its run.
-        attempts = {line.task: line.attempt for line in cluster.ledger.lines("end")}
-        assert attempts.pop(on_ghost) <= (2 if release is V1_2 else 1)
-        assert set(attempts.values()) == {1}
+        assert {line.attempt for line in cluster.ledger.lines("end")} == {1}
         for node in cluster.all:
             until(
                 "it has cleaned up",
@@ -132,11 +112,10 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_re
             )
             own = {"commands/mine.py"} if node is first else set()
             assert set(program.list_files(str(node.program))) == expected | own
-            if release in (V1_2, V1_3):  # Their manuals had another layout.
+            if release is V1_3:  # Its manual had another layout.
                 assert (node.home / "update/previous/docs/files.md").exists()
-            scripts = "commands" if release is V1_2 else "commands/programs"
             if release not in SINCE_1_5:
-                assert (node.home / "update/previous" / scripts / "demo").exists()
+                assert (node.home / "update/previous/commands/programs/demo").exists()
 
         (first.directory / "script.py").write_text(POOL_SCRIPT)
         client = {"PYTHONPATH": str(first.program / "python")}
@@ -168,24 +147,33 @@ def test_a_running_script_of_a_release_makes_its_first_pool_after_an_update(rele
 
 
 @pytest.mark.slow
-def test_version_1_2_loses_no_task_when_its_trial_of_a_version_fails(tmp_path):
-    new, node = copy_program(tmp_path / "new"), Member()
+@pytest.mark.parametrize(
+    "command", [".", extra(str(CHECKOUT))], ids=["its command", "the new command"]
+)
+def test_version_1_2_is_told_the_way_and_stays_as_it_was(command):
+    node = Member()
     give_release(node, V1_2)
-    edit(new / "leoronic", r"^prepare$", SLOW_TRIAL)
-    (tmp_path / "archive").write_bytes(program.archive(str(new)))
+    launcher = quote(str(node.program / command / "leoronic"))
     with node:
-        before = files_of(node.program)
-        assert order_update(node, tmp_path / "archive") == ""
-        until("the trial node is up", (node.top / "trying").exists, 200)
-        code, out, err = node.ask("add", "--no-send", "true")
-        assert (code, out) == (3, b"") and b"nothing was done" in err
+        before, task = files_of(node.program), node.add("true", "worker:tag later")
+        code, _, err = node.sh(f"bash {launcher} update {quote(str(CHECKOUT))}", 200)
+        assert code == 1 and b"update to 1.6 first" in err, err
         assert (node.home / "format").read_text() == "%d\n" % V1_2.format
-        with pytest.raises(ConnectionRefusedError):  # Nor can another node reach it.
-            socket.create_connection((node.address, node.port))
-        (node.top / "trying").unlink()
-        until("it is back", lambda: node.ask("get_queue")[0] == 0)
-        assert "staying on the old version" in node.printed()
-        assert files_of(node.program) == before
+        assert (files_of(node.program), node.states()) == (before, {task: "waiting"})
+
+
+@pytest.mark.slow
+def test_a_new_ghost_among_comrades_of_1_2_explains_why_it_has_none():
+    cluster = Cluster(1)
+    (comrade,), ghost = cluster.nodes, cluster.node("127.0.0.31", kind=Ghost)
+    give_release(comrade, V1_2)
+    with cluster:
+        ghost.launch()
+        until("it reports its dial", lambda: "does not encrypt" in ghost.printed())
+        for verb in ("nodes", "doctor"):
+            code, _, err = ghost.ask(verb)
+            assert code == 3
+            assert f"(tried {comrade.address}: it speaks version 10" in err.decode()
 
 
 @pytest.mark.slow
@@ -342,16 +330,6 @@ def test_the_references_of_this_version_lead_to_each_of_its_modules():
     files = [path for path in program.list_files() if path.endswith(".py")]
     assert sources.needed == {path for path in files if not path.startswith(others)}
     assert not sources.faults
-
-
-def test_an_earlier_module_is_needed_although_a_package_has_taken_its_name(tmp_path):
-    files = {"new/comrade.py": "import node.x", "new/node/x/__init__.py": "1"}
-    files.update({"old/node/x.py": "import node.y", "old/node/y.py": "1"})
-    for name, text in files.items():
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        (tmp_path / name).write_text(text)
-    sources = Sources(str(tmp_path / "new"), earlier=str(tmp_path / "old"))
-    assert sources.needed == {"comrade.py", "node/x.py", "node/y.py"}
 
 
 @pytest.mark.slow
