@@ -16,7 +16,7 @@ from tests.support.helpers import CHECKOUT
 from tests.support.tiers import extra
 
 SEEDS = 100
-AT_ONCE = 20  # seeds in one test
+AT_ONCE = 10  # seeds in one test
 ONE = os.environ.get("LEORONIC_SEED", "")
 FIRST = int(ONE or os.environ.get("LEORONIC_SIM_FIRST", "0"))
 END = FIRST + int("1" if ONE else os.environ.get("LEORONIC_SIM_SEEDS", SEEDS))
