@@ -21,7 +21,7 @@ FAULTS_SHOWN = 3
 
 def prepare() -> None:
     """Make this process a harmless trial node, or raise Quit."""
-    if INSTALLER not in os.environ:  # That installer gives a trial the real state.
+    if INSTALLER not in os.environ:  # Version 1.2 would give a trial the real state.
         raise Quit(
             "version 1.2 cannot install it; update to 1.6 first, or replace the folder"
         )
