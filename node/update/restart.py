@@ -86,8 +86,8 @@ def _update(home: str, ticket: str, role: list[str]) -> None:
     try:
         paths = trial.unpack(program.read(archive), staged)
         trial.copy_state(home, copy)
-        apart = trial.isolation(copy, settings.address)
-        _try(home, staged, in_foreground, {**apart, "LEORONIC_COOKIE_FILE": cookie})
+        with trial.isolation(copy, settings.address, cookie) as apart:
+            _try(home, staged, in_foreground, apart)
         _remove(copy)
         signal.pthread_sigmask(signal.SIG_BLOCK, STOP_SIGNALS)
         replace(staged, program.FOLDER, previous, paths)

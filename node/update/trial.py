@@ -18,9 +18,11 @@ import sys
 import tarfile
 import tempfile
 import time
-from typing import Callable, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Callable, Iterator, Mapping, Sequence
 
 from node import program
+from node.links.beacons import bound
 from node.program import LAUNCHER
 from node.update import INSTALLER, UpdateError, last_line
 from node.update.replacing import link_or_copy, with_marked_lines, write_file
@@ -70,12 +72,8 @@ def try_alone(folder: str) -> None:
         cookie = os.path.join(temporary, "cookie")
         with open(os.open(cookie, os.O_WRONLY | os.O_CREAT, 0o600), "w") as file:
             file.write(os.urandom(32).hex())
-        settings = {
-            **isolation(os.path.join(temporary, "state"), "127.0.0.1"),
-            "LEORONIC_COOKIE_FILE": cookie,
-            "LEORONIC_ADDRESS": "127.0.0.1",
-        }
-        try_with(folder, ["comrade"], settings)
+        with isolation(os.path.join(temporary, "state"), "127.0.0.1", cookie) as apart:
+            try_with(folder, ["comrade"], apart)
 
 
 def copy_state(home: str, copy: str) -> None:
@@ -100,18 +98,23 @@ def _copy_folder(source: str, target: str, copy: Callable[[str, str], object]) -
             copy(entry.path, f"{target}/{entry.name}")
 
 
-def isolation(home: str, address: str) -> dict[str, str]:
-    """Return the settings that cut a node off: all others use another port number."""
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1" if address.startswith("127.") else "", 0))
-        port = probe.getsockname()[1]
-    return {
-        "LEORONIC_HOME": home,
-        "LEORONIC_PORT": str(port),
-        "LEORONIC_PEERS": "",
-        "LEORONIC_DISCOVERY": "off",
-        "LEORONIC_MEMORY": "1",
-    }
+@contextmanager
+def isolation(home: str, address: str, cookie: str) -> Iterator[dict[str, str]]:
+    """Provide the settings that cut a node off: all others use another port number.
+
+    The port stays bound meanwhile, or the kernel could give it to another socket before
+    the node has started. The node may share it, since this socket does not listen.
+    """
+    with bound(socket.SOCK_STREAM, address, 0) as reservation:
+        yield {
+            "LEORONIC_HOME": home,
+            "LEORONIC_COOKIE_FILE": cookie,
+            "LEORONIC_ADDRESS": address,
+            "LEORONIC_PORT": str(reservation.getsockname()[1]),
+            "LEORONIC_PEERS": "",
+            "LEORONIC_DISCOVERY": "off",
+            "LEORONIC_MEMORY": "1",
+        }
 
 
 def start_command(folder: str, words: Sequence[str]) -> list[str]:
