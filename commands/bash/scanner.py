@@ -117,6 +117,7 @@ class Scanner:
         self._depth = 0
         self._in_backquotes = False
         self._evaluated: Quoting | None = None  # overrides the quoting of places
+        self._is_arithmetic: dict[int, bool] = {}  # by the offset of a ((
 
     def read_commands(self, closer: str) -> None:
         """Read the commands of a substitution, up to and including `closer`."""
@@ -208,6 +209,23 @@ class Scanner:
         if is_certain and self.open_quote is None:
             self.open_quote = offset
 
+    def read_arithmetic(self) -> bool:
+        """Read ((...)) if it comes next. `((a) | b)` is two subshells, as in bash."""
+        if self.peek(2) != "((":
+            return False
+        start = self.position
+        if start not in self._is_arithmetic:
+            ahead = type(self)(self.text, self._spots)
+            ahead.position, ahead.end, ahead._depth = start + 2, self.end, self._depth
+            ahead._is_arithmetic = self._is_arithmetic
+            ahead.read_expression("(", ")", Quoting.ARITHMETIC)
+            self._is_arithmetic[start] = ahead.peek() in (")", "")
+        if not self._is_arithmetic[start]:
+            return False
+        self.position += 1  # The inner parenthesis is balanced like any other.
+        self.read_expression("(", ")", Quoting.ARITHMETIC)
+        return True
+
     def read_expression(self, opener: str, closer: str, quoting: Quoting) -> None:
         """Read arithmetic or a subscript, up to the `closer` that balances it."""
         depth = 1
@@ -292,9 +310,8 @@ class Scanner:
             self._read_backquotes()
         elif not self.take("$"):
             return ""
-        elif self.take("(("):
-            self.position -= 1  # The inner parenthesis is balanced like any other.
-            self.read_expression("(", ")", Quoting.ARITHMETIC)
+        elif self.read_arithmetic():
+            return UNKNOWN
         elif self.take("["):
             self.read_expression("[", "]", Quoting.ARITHMETIC)
         elif self.take("("):

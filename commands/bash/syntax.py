@@ -212,10 +212,8 @@ class _Parser(Scanner):
         operator = self.match(_REDIRECTION)
         if operator:
             self._read_redirection(command, operator)
-        elif self.peek(2) == "((":
-            self.position = self.position + 1
+        elif self.read_arithmetic():
             self.has_branches = True
-            self.read_expression("(", ")", Quoting.ARITHMETIC)
         elif self.take("("):
             with self.nested(None):
                 self._read_subshell(")")
