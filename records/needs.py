@@ -381,7 +381,7 @@ def _link(value: object) -> tuple[str, str]:
 
 @lru_cache(maxsize=NEEDS_CACHED)
 def _decode_submitter(text: object) -> Submitter:
-    values: dict[str, object] = dict(zip(SUBMITTER, Submitter()))
+    values: dict[str, object] = dict(zip(SUBMITTER, _UNSTORED))
     for name, each in _in_format_8(mapping(json.loads(string(text)))).items():
         values[name] = SUBMITTER[name](each)
     return Submitter._make(values.values())
@@ -397,7 +397,7 @@ def _in_format_8(stored: Mapping[str, object]) -> Mapping[str, object]:
 
 @lru_cache(maxsize=NEEDS_CACHED)
 def _encode_submitter(submitter: Submitter) -> dict[str, object]:
-    return _unusual(SUBMITTER, submitter, Submitter())
+    return _unusual(SUBMITTER, submitter, _UNSTORED)
 
 
 def _condition(value: object) -> Condition:
@@ -556,4 +556,6 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "stay": DIGEST,
     "setid": flag,
     "seen": NUMBER,
+    "rm": flag,
 }
+_UNSTORED = Submitter(may_remove=False)  # what the absence of each field means

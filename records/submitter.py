@@ -113,6 +113,9 @@ class Submitter(NamedTuple):
     # A checksum of the direct runs before this step that were known to have ended
     # before its directory was listed; see cluster/contents/inheritance.py.
     direct_seen: int = 0
+    # False for a task of formats up to 7, which removes the user's files only with
+    # --mirror. A direct run could not keep to that.
+    may_remove: bool = True
 
     @property
     def is_open_ended(self) -> bool:

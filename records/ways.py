@@ -12,6 +12,11 @@ from records.needs import Needs
 from records.record import Detail, Phase, Record, Run
 from records.submitter import ANY, MINE, NODE, Submitter
 
+ADDED_BEFORE_2_0 = (
+    "it was added before version 2.0, when a task did not remove your files. "
+    "Add it again"
+)
+
 
 class Way(str, Enum):
     """Whose files and programs a run sees. The value is stored in its grant."""
@@ -72,6 +77,8 @@ def obstacle_to_direct(needs: Needs) -> str:
         return "it was added inside a view"
     if needs.results != "*":
         return "it has --results" if needs.results else "it has --no-results"
+    if not (submitter.may_remove or (needs.workspace and needs.workspace.mirror)):
+        return ADDED_BEFORE_2_0
     return ""
 
 

@@ -1,4 +1,4 @@
-"""A map that an earlier release has run is resumed without converting a file twice."""
+"""The map of an earlier release converts no file twice, and removes none unasked."""
 
 from contextlib import ExitStack
 
@@ -7,9 +7,16 @@ import pytest
 from records.ways import Way
 from tests.support.clusters.every_way import Caller
 from tests.support.clusters.large_data import SMALL_LIMIT, library
+from tests.support.clusters.nodes import Member
 from tests.support.clusters.user_cluster import user_cluster
-from tests.support.versions.released_state import upgrade_machines
-from tests.support.versions.releases import SINCE_1_5, V1_5, checkout, newest_in_ci
+from tests.support.versions.released_state import upgrade, upgrade_machines
+from tests.support.versions.releases import (
+    SINCE_1_5,
+    V1_5,
+    V1_6,
+    checkout,
+    newest_in_ci,
+)
 
 
 @pytest.mark.slow
@@ -32,3 +39,25 @@ def test_its_log_and_its_own_results_are_no_changes(release):
         shown = "command: bash convert.sh" + ("\n" if has_template else " a")
         assert shown in report, report
         assert "3 tasks: 3 done" in report and "ran for" in report
+
+
+@pytest.mark.slow
+def test_a_stored_task_removes_files_directly_only_with_mirror():
+    """Without views, a line that prints its directory has to run directly."""
+    line = "--name {0} 'pwd; rm {{}}' -- {0}".format
+    with Member(program=checkout(V1_6.commit), env={"LEORONIC_VIEW": "off"}) as node:
+        work = node.top / "work"
+        work.mkdir()
+        script = f"""set -e; touch kept gone; leoronic_drain
+            leoronic_map --no-wait {line("kept")}
+            leoronic_map --no-wait --mirror {line("gone")}"""
+        assert node.sh(script, cwd=work)[0] == 0
+        upgrade(node)
+        assert node.sh("leoronic_wait gone", cwd=work)[0] == 0
+        for script in "leoronic_wait kept", "leoronic_wait $(leoronic_retry kept)":
+            code, _, err = node.sh(script, cwd=work)
+            assert code == 1 and b"was added before version 2.0" in err, err
+            assert [path.name for path in work.iterdir()] == ["kept"]
+        code, out, err = node.sh(f"leoronic_map --resume {line('kept')}", cwd=work)
+        assert (code, out.decode()) == (0, f"{work}\n"), err
+        assert not list(work.iterdir())
