@@ -325,7 +325,7 @@ class Sandbox:
             while runs.waiting:
                 batch = runs.batch = RunBatch(runs, self._workspaces, self._loop)
                 await self._carry_out(batch)
-                del batch.way  # It is large, and a batch is freed only as a cycle.
+                batch.release()
                 if batch.watch.void is not None or not runs.is_open:
                     break
         finally:

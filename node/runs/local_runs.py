@@ -114,6 +114,11 @@ class RunBatch:
         if self.execution is None and self.range.activity is not None:
             self.range.activity.cancel(ValueError(why))
 
+    def release(self) -> None:
+        """Let go of the job's large index. A batch itself is freed only as a cycle."""
+        del self.way
+        self.task = self.execution = None
+
     def take_last(self, execution: Execution) -> None:
         """Learn which run is the last. Those after it wait again."""
         runs = [self.run, *self.followers]

@@ -60,6 +60,7 @@ def listen(program):
 
 
 def _count(program):
+    present = collections.Counter(type(each).__name__ for each in gc.get_objects())
     gc.collect()
     modules = {
         name: module
@@ -74,6 +75,7 @@ def _count(program):
             sizes[kind.__name__] += 1
             slots = {n: getattr(each, n, None) for n in getattr(kind, "__slots__", ())}
             owners.append((kind.__name__, {**slots, **getattr(each, "__dict__", {})}))
+    sizes["uncollected rows"] = present["FileRow"] - sizes["FileRow"]
     for owner, attributes in owners:
         for name, value in list(attributes.items()):
             if not name.startswith("__"):

@@ -54,6 +54,7 @@ def test_no_table_grows_with_a_series_of_calls(caller):
     done; leoronic_clean"""
     caller.check(calls)
     before = sizes_at(caller)
+    assert before["uncollected rows"] < 3 * FILES, "a cycle holds the indexes of runs"
     caller.check(calls)
 
     def has_not_grown():
