@@ -28,15 +28,19 @@ def row(request):
     return request.param
 
 
+@pytest.fixture(scope="class")
+def lan(request):
+    """Start the machines that the class names."""
+    first, others = request.cls.FIRST, request.cls.OTHERS
+    with bare_lan(*others, first=first, rate="", is_drained=False) as started:
+        yield started
+
+
 class TestWithHelpers:
     """One helper has views and one has none. Both have only Debian 11's Python."""
 
-    @pytest.fixture(scope="class")
-    def lan(self):
-        with bare_lan(
-            Setup(), Setup(has_views=False), rate="", is_drained=False
-        ) as lan:
-            yield lan
+    FIRST = CALLER
+    OTHERS = Setup(), Setup(has_views=False)
 
     def test_a_row_gives_the_local_result_where_it_may_run(self, lan, row):
         machine = lan.workers[0] if row.where is HELPER else lan.first
@@ -62,10 +66,8 @@ class TestWithHelpers:
 class TestAloneWithoutViews:
     """The caller is like Ubuntu 24.04 before its fix."""
 
-    @pytest.fixture(scope="class")
-    def lan(self):
-        with bare_lan(first=CALLER._replace(has_views=False), is_drained=False) as lan:
-            yield lan
+    FIRST = CALLER._replace(has_views=False)
+    OTHERS = ()
 
     def test_a_row_gives_the_local_result_in_a_copy_or_directly(self, lan, row):
         places = compare(lan.first, row, occupies_home=False)
