@@ -12,6 +12,7 @@ from cluster.clairvoyance import Clairvoyance
 from cluster.contents.due_results import DueResults
 from cluster.contents.inheritance import Chains
 from cluster.core import Core
+from cluster.effects import Push
 from cluster.ghostcore import GhostCore
 from cluster.replication import membership, persistence, replication
 from cluster.replication.coverage import KnownTasks
@@ -75,6 +76,10 @@ PUT = Replication._put
 
 def stop_ghost(self, peer, why):
     LOSE_GHOST(self, peer, "stopping")
+
+
+def no_push(peer, digests):
+    return Push(peer, [])
 
 
 def give_no_time(self, has_shrunk):
@@ -351,7 +356,7 @@ rule(
 )
 rule(
     "a ghost sends outputs before their ends",
-    (ghostcore, "SMALL_BYTES", -1),
+    (ghostcore, "Push", no_push),
     random_seeds,
     3,
 )

@@ -15,3 +15,8 @@ def test_each_broken_rule_is_caught(text, monkeypatch):
     monkeypatch.setattr(*patch)
     with pytest.raises(AssertionError):
         test()
+
+
+def test_each_rule_names_something_that_exists():
+    missing = [text for text, (patch, _) in RULES.items() if not hasattr(*patch[:2])]
+    assert not missing
