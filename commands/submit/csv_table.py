@@ -85,6 +85,7 @@ class _Row(NamedTuple):
 
     line: int
     cells: list[str]
+    text: str = ""  # that line, as it is written
 
 
 def read_table(data: bytes, wanted: TableSpec, say: Warn) -> CsvTable:
@@ -116,7 +117,7 @@ def read_table(data: bytes, wanted: TableSpec, say: Warn) -> CsvTable:
     cells = [_fill(row, first.line, len(columns)) for row in body]
     table = CsvTable(columns, cells, names, has_header, doubt)
     if separator == NO_SEPARATOR != wanted.separator and has_header and body:
-        _check_unsplit([lines[row.line - 1] for row in body[:SAMPLE_ROWS]])
+        _check_unsplit([row.text for row in body[:SAMPLE_ROWS]])
     _check_cells(table, [row.line for row in body], wanted, lines)
     return table
 
@@ -127,7 +128,7 @@ def _parse(lines: list[str], separator: str) -> list[_Row]:
 
     text = "\n".join(lines)
     csv.field_size_limit(max(csv.field_size_limit(), len(text)))
-    source = io.StringIO(text, newline="")
+    source = io.StringIO(text, newline="").readlines()  # A lone CR ends a line too.
     reader = csv.reader(source, delimiter=separator, skipinitialspace=True, strict=True)
     rows: list[_Row] = []
     number = 1
@@ -136,7 +137,7 @@ def _parse(lines: list[str], separator: str) -> list[_Row]:
             if any(map(plain, cells)):
                 while rows and not cells[-1]:
                     cells.pop()
-                rows.append(_Row(number, cells))
+                rows.append(_Row(number, cells, source[number - 1].rstrip("\r\n")))
             number = reader.line_num + 1
     except csv.Error:
         fix = 'enclose the whole cell in quotes, and write each " inside it as ""'

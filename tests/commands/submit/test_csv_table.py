@@ -139,6 +139,12 @@ def test_rows_that_only_their_header_keeps_whole_need_an_option():
     assert read("name\nann,30\n", "name", separator=NO_SEPARATOR) == ("ann,30", [])
 
 
+def test_a_table_of_one_column_may_mix_its_line_ends():
+    assert read("name\rann\nbob\rcy\n", "name") == ("ann bob cy", [])
+    with pytest.raises(TextError, match="add --separator none"):
+        read("name\nann,30\rbob,25\rcy,7\n", "name")
+
+
 @pytest.mark.medium
 def test_random_spreadsheets_are_read_correctly_or_refused():
     cells = ["0,5", "1.234,5", "7", "a.txt", "Doe, Jo", "x;y", "a|b", 'say "hi"', "z"]
