@@ -18,7 +18,8 @@ def test_a_task_that_opens_a_dummy_on_a_pilot_runs_again_at_home():
         name = '"$(echo txt.seton | rev)"'
         lines = {"looks": f"stat -c %s {name}", "opens": f"cat {name} | tee copy"}
         for job, line in lines.items():
-            home.call("leoronic_add", "--name", job, f"{where}; {line}")
+            options = "--programs", "any", "--name", job
+            home.call("leoronic_add", *options, f"{where}; {line}")
         looks, opens = (row["id"] for row in home.rows())
 
         def why():

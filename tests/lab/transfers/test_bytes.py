@@ -16,6 +16,8 @@ from tests.support.shells import Terminal
 
 MB = 10**6
 RATE = "100mbit"
+# A line that waits for a file of the caller has no view, so others take it on request.
+GATED = "--no-wait", "--programs", "any"
 
 
 def start(lab, comrades, ghosts=0):
@@ -42,7 +44,7 @@ def gated_map(lan, inputs):
     """Add a job that prints each input's first bytes once the gate exists."""
     gate = lan.nodes[0].top / "gate"
     command = "until [ -e '%s' ]; do sleep 0.1; done; od -An -tx1 -N8 {}" % gate
-    words = "--no-wait", "--name", "job", command, "--", *inputs
+    words = (*GATED, "--name", "job", command, "--", *inputs)
     lan.nodes[0].call("leoronic_map", *words)
     return gate
 
@@ -116,7 +118,7 @@ def test_a_shared_file_reaches_all_ghosts(lab, has_firewalls):
     (data,) = make_inputs(comrade, 1, 30).values()
     before, gate = sent_bytes(comrade), comrade.top / "gate"
     command = "until [ -e '%s' ]; do sleep 0.1; done; tail -c 8 0.in | od -An -tx1 # {}"
-    comrade.call("leoronic_map", "--no-wait", command % gate, "--", *"abcdefgh")
+    comrade.call("leoronic_map", *GATED, command % gate, "--", *"abcdefgh")
     until("all tasks run", lambda: set(comrade.states().values()) == {"running"}, 40)
     gate.touch()
     assert comrade.wait() == 0
