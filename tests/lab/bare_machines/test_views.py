@@ -63,9 +63,10 @@ def bytes_for_a_convert_job(*workers):
 
 @pytest.fixture(scope="class")
 def lan(request):
-    """Start the machines that the class names in OTHERS, and optionally in FIRST."""
+    """Start the machines in the class's OTHERS. FIRST and PROGRAMS are optional."""
     first = getattr(request.cls, "FIRST", CALLER)
-    with bare_lan(*request.cls.OTHERS, first=first) as started:
+    programs = getattr(request.cls, "PROGRAMS", "")
+    with bare_lan(*request.cls.OTHERS, first=first, programs=programs) as started:
         yield started
 
 
@@ -146,6 +147,7 @@ class TestNestedTasks:
 
 class TestDummies:
     OTHERS = (Setup(HOST, has_views=False),)
+    PROGRAMS = "any"
 
     @pytest.mark.parametrize("line", as_local.IN_DIRECTORY)
     def test_a_line_has_the_local_result_without_a_view(self, lan, line):
@@ -154,6 +156,7 @@ class TestDummies:
 
 class TestAnotherArchitecture:
     OTHERS = (Setup(BARE_I386),)
+    PROGRAMS = "any"
 
     def test_a_task_has_the_real_directory_and_the_nodes_programs(self, lan):
         folder = lan.first.folder("work")
@@ -208,7 +211,8 @@ def test_a_step_without_a_full_view_and_what_an_earlier_one_wrote_outside():
             leoronic_wait $id; leoronic_get_output $id"""
         assert lan.first.check(script, folder) == "30000000\n"
         elsewhere = "leoronic_run --after first --on old2 'cat ../mid | wc -c'"
-        assert b"it did not see" in lan.first.sh(elsewhere, cwd=folder)[2]
+        code, out, err = lan.first.sh(elsewhere, cwd=folder)
+        assert (code, out) == (2, b"") and b"so not ../mid" in err
 
 
 def test_three_workers_cost_the_caller_little_more_than_one():
