@@ -6,6 +6,7 @@ import json
 import time
 from typing import TYPE_CHECKING, Iterator
 
+from cluster.scheduling.jobs.verdicts import full_view_on
 from cluster.scheduling.rules.eligibility import FIT, HISTORY
 from cluster.scheduling.rules.pairing import Pairing
 from commands.following import reasons
@@ -13,7 +14,8 @@ from commands.machines.nodes import node_rows
 from commands.pool.pool_add import calls_of
 from commands.port.call import ANY_NUMBER, Call
 from records.compat import NamedTuple
-from records.record import LIVING, NO_EVIDENCE, UNFINISHED, Phase, Record, State
+from records.record import LIVING, NO_EVIDENCE, UNFINISHED, Phase, Record, Run, State
+from records.ways import needs_callers_programs
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -152,15 +154,27 @@ def _status(
     obstacle = _obstacle(core, record) if explains else ""
     name = record.name
     state = record.state.value
-    evidence = next((run.evidence for run in runs if run.evidence.reason), NO_EVIDENCE)
+    voided = next((run for run in runs if run.evidence.reason), None)
+    evidence = voided.evidence if voided else NO_EVIDENCE
     void = (evidence.reason, evidence.missed) if evidence.reason else None
     is_resting = worker is not None and not record.runs.keys().isdisjoint(
         worker.resting
     )
-    later = void, evidence.blame, is_resting, worker.name if worker else ""
+    blame = _blame_for(record, voided) if voided else ""
+    later = void, blame, is_resting, worker.name if worker else ""
     return TaskStatusRow(
         name, state, "", is_lost, obstacle, rival, must_leave, is_paused, *later
     )
+
+
+def _blame_for(record: Record, run: Run) -> str:
+    """Return what a void run has blamed; its node's name if that is of no more use."""
+    needs = record.needs
+    lacks_programs = run.evidence.blame.startswith(full_view_on(""))
+    if lacks_programs and needs.submitter:
+        if needs_callers_programs(needs, needs.submitter):
+            return run.detail.get("node", "")
+    return run.evidence.blame
 
 
 def _obstacle(core: Core, record: Record) -> str:

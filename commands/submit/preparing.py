@@ -183,7 +183,7 @@ async def _programs(call: Call, options: Options) -> str:
             raise invalid_argument(PROGRAMS_VARIABLE, word, remedy)
     # A pool's conditions are its own, so only --on shows that the user has chosen.
     is_placed_pool = options.verb == "submit" and "--on" in options
-    if word == "any" or (not word and (is_placed_pool or "--no-send" in options)):
+    if word == "any" or (not word and is_placed_pool):
         return ANY
     return word or USUAL
 

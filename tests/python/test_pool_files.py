@@ -2,17 +2,26 @@
 
 import subprocess
 import tempfile
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from tests.support.clusters.distant_worker import distant_cluster
 from tests.support.clusters.nodes import Cluster
-from tests.support.helpers import CHECKOUT
+from tests.support.helpers import CHECKOUT, until
 from tests.support.pools.pool_scripts import AS_TASKS, HERE, NEWEST, begin, run
 from tests.support.tiers import extra
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+
+@contextmanager
+def killed_afterwards(script):
+    try:
+        yield script
+    finally:
+        script.kill()
 
 
 class Place:
@@ -28,13 +37,22 @@ class Place:
         return folder
 
     def output(self, folder, text, **more):
-        script = begin(self.node, folder, text, **more)
-        try:
+        with killed_afterwards(begin(self.node, folder, text, **more)) as script:
             out, err = script.communicate(timeout=250)
-        finally:
-            script.kill()
         assert script.returncode == 0, err
         return out, err
+
+    @contextmanager
+    def home_undrained(self):
+        worker = self.cluster.worker
+        self.node.call("leoronic_undrain")
+        try:
+            yield
+        finally:
+            self.node.call("leoronic_drain")
+            until(
+                "only the worker is ready", lambda: worker.ready() == [worker.address]
+            )
 
     def compare(self, cases, *options, repeated=()):
         """Check that a pool prints what processes do, and which calls it repeats."""
@@ -270,6 +288,24 @@ def test_each_other_version_gets_one_warning(plain, tmp_path, name):
         assert err.count("has rare 1.26, and this script has 2.4") == count
 
 
+@pytest.mark.parametrize("name", ["", "usual"])
+def test_by_default_a_node_without_views_gets_no_call(plain, name):
+    text = """
+import os
+from leoronic import Cluster
+
+del os.environ["LEORONIC_PROGRAMS"]
+with Cluster(NAME) as pool:
+    print(*set(pool.map(lambda _: os.environ["LEORONIC_HOME"], range(8))))
+"""
+    with killed_afterwards(
+        begin(plain.node, plain.folder(), text, NAME=name)
+    ) as script:
+        assert "the job uses the programs of" in script.stderr.readline()
+        with plain.home_undrained():
+            assert script.communicate(timeout=250)[0] == f"{plain.node.home}\n"
+
+
 @pytest.mark.parametrize("name", ["", "foreign"])
 def test_a_package_that_only_the_node_has_is_still_found(in_view, name):
     text = """
@@ -294,23 +330,44 @@ with Cluster(NAME) as pool:
     ]
 
 
-@pytest.mark.parametrize("name", ["", "illegal"])
-def test_a_processor_too_old_for_the_scripts_packages_uses_its_own(in_view, name):
-    text = """
+TOO_NEW = """
 import os, resource, signal, sys
 from leoronic import Cluster
 
 def call(prefix):
-    if sys.prefix == prefix:
+    if sys.prefix != prefix:
+        return "own"
+    if os.environ["LEORONIC_NODE"].endswith(OLD):
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
         os.kill(os.getpid(), signal.SIGILL)
-    return "own"
+    return "the script's"
 
-print(Cluster(NAME).submit(lambda text: call(text[::-1]), sys.prefix[::-1]).result())
+pool = Cluster(**OPTIONS)
+print(pool.submit(lambda text: call(text[::-1]), sys.prefix[::-1]).result())
 """
-    folder = in_view.folder()
+
+
+def begin_too_new(place, **options):
+    folder, old = place.folder(), place.cluster.worker.address
     python = environment(folder / ".venv", "1")
-    assert run(in_view.node, folder, text, python=python, NAME=name) == "own\n"
+    return begin(place.node, folder, TOO_NEW, python=python, OLD=old, OPTIONS=options)
+
+
+@pytest.mark.parametrize("name", ["", "illegal"])
+def test_a_processor_too_old_for_the_scripts_packages_may_use_its_own(in_view, name):
+    with killed_afterwards(begin_too_new(in_view, name=name, programs="any")) as script:
+        assert script.communicate(timeout=250)[0] == "own\n"
+
+
+def test_by_default_such_a_processor_gets_no_further_call(in_view):
+    def avoids_it():
+        waiting = (row for row in in_view.node.rows() if row["state"] == "waiting")
+        return any("worker:is_not" in str(row["conditions"]) for row in waiting)
+
+    with killed_afterwards(begin_too_new(in_view)) as script:
+        until("a new worker avoids that node", avoids_it)
+        with in_view.home_undrained():
+            assert script.communicate(timeout=250)[0] == "the script's\n"
 
 
 def test_a_named_pool_leaves_a_node_that_lacks_its_files(plain):

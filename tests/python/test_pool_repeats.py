@@ -69,6 +69,7 @@ def cluster(request, top):
     """The script's node, and one with small disks that cannot see its files."""
     requires.own_mounts()
     env = {"LEORONIC_CORES": "1", "LEORONIC_VIEW": request.param}
+    env["LEORONIC_PROGRAMS"] = "any" if request.param == "off" else ""
     cluster = Cluster(2, first=171, env=env)
     far = cluster.nodes[1]
     hide = 'mount -t tmpfs none "$0" && exec "$@"'

@@ -36,7 +36,8 @@ exec %s "$@"
 
 @pytest.fixture(scope="module")
 def cluster():
-    cluster = Cluster(2, first=175, env={"LEORONIC_CORES": "1", "LEORONIC_VIEW": "off"})
+    env = {"LEORONIC_CORES": "1", "LEORONIC_VIEW": "off", "LEORONIC_PROGRAMS": "any"}
+    cluster = Cluster(2, first=175, env=env)
     cold, laptop = cluster.nodes
     laptop.program = copy_program(laptop.top / "program")
     append(laptop.program / "sandbox.py", LOADED)

@@ -28,6 +28,7 @@ from .open_calls import OpenCalls
 from .pool_options import PoolOptions
 from .status import PoolStatus
 
+ANY_PROGRAMS = 'To use the packages that are installed there, add programs="any"'
 NEEDS_FILES = (
     "Let this machine take calls, or see `leoronic doctor` on giving nodes views"
 )
@@ -208,6 +209,10 @@ class Remedies:
         self._backlog.missed += [missed] if missed else []
         if blame in (Workaround.AT_HOME, Workaround.WITHOUT_VIEW):
             self._backlog.adopt(frozenset([Workaround(blame)]), calls)
+        elif any(blame == node.name for node in self._status.nodes):
+            for needs in {call.needs for call in self._backlog.open_calls()}:
+                self._backlog.unfit.setdefault(needs, {})[blame] = why
+                self._backlog.advice[needs] = ANY_PROGRAMS
         if why and (blame or not is_plain):
             self._backlog.tell_of_repeat(calls, why)
         return why
