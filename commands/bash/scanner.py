@@ -236,7 +236,10 @@ class Scanner:
                 elif self.take(closer):
                     depth -= 1
                 else:
-                    piece = self._read_quoted_piece(Quoting.DOUBLE)
+                    if self.peek() in "'\"":  # A bracket in quotes balances nothing.
+                        piece = self._read_bare()
+                    else:
+                        piece = self._read_quoted_piece(Quoting.DOUBLE)
                     if quoting is Quoting.ARITHMETIC:
                         self._note_operands(piece)
         if depth:
