@@ -52,7 +52,7 @@ from records.features import level_of
 from records.keys import run_order
 from records.needs import Needs
 from records.record import Record
-from records.ways import asks_for_nodes_programs, disk_of_run
+from records.ways import asks_for_nodes_programs, disk_of_run, is_exact
 
 CLOSE_S = 1.0  # to kill everything and clean up when the node stops
 GATHER_S = 0.02  # a start waits this long to be reported together with its end
@@ -464,6 +464,8 @@ class Sandbox:
         run.capture.out.sought = os.fsencode(task.stray_path)
         batch.execution = self.supervisor.execute(slot, batch.changed.set)
         batch.execution.observer = task.observer
+        if task.is_result is not None and is_exact(needs):
+            batch.execution.is_result = task.is_result
         fetched_s = batch.way.fetching_s()
         batch.execution.fetching_s = lambda: batch.way.fetching_s() - fetched_s
         self._set_memory_rules(batch.execution, run.record)

@@ -22,7 +22,6 @@ TOO_OLD = "its processor is too old for "  # is followed by a program
 TIMED_OUT = "time-out"  # is followed by the limit
 NO_MACHINE = "no machine can run it; "  # begins the cause of a task that is given up
 HALTED = "cancelled by --halt"  # `given_up` of a task that is also deleted
-HAD_WRITTEN = ", after it had written to "
 HOME_IS_GONE = "the directory has been moved or removed"  # ends a delivery's error
 HOME_IS_ABSENT = ", so the directory is absent"  # ends that of one which waits
 WITHDRAWN = (
@@ -31,6 +30,7 @@ WITHDRAWN = (
 
 
 HALF_WRITTEN = "; it ran directly, so files may be half written"  # ends a cause
+LEFT_WRITING = "it left a process that was still writing"  # begins a cause
 OUT_OF_ROOM = "it has run out of room for files"
 INPUT_CHANGED = "{} has changed or gone since the task was added"
 RESULT_CHANGED = (
@@ -49,6 +49,7 @@ class CauseKind(Enum):
     TOO_OLD = auto()
     TIMED_OUT = auto()
     NO_MACHINE = auto()
+    LEFT_WRITING = auto()
     HOME_IS_GONE = auto()
     OTHER = auto()
 
@@ -61,6 +62,7 @@ _BEGINNINGS = {
     TOO_OLD: CauseKind.TOO_OLD,
     TIMED_OUT: CauseKind.TIMED_OUT,
     NO_MACHINE: CauseKind.NO_MACHINE,
+    LEFT_WRITING: CauseKind.LEFT_WRITING,
 }
 _OF_DESTINATION = (
     *(AWAITS_DISK, HOME_IS_GONE, "Permission denied", "Operation not permitted"),

@@ -37,11 +37,14 @@ from records.submitter import (
     CATALOG_NAME,
     DIRECTORY_NAME,
     GIVEN_NAME,
+    IF_ASKED,
     IN_TURN,
+    KEEP,
     MINE,
     MISSES_MAX,
     NEARBY_NAME,
     NODE,
+    REMOVE,
     REQUIREMENTS_MAX,
     SIDE_BY_SIDE,
     USUAL,
@@ -94,7 +97,7 @@ class Workspace(NamedTuple):
     # it runs after, it receives only those; otherwise it receives all of them.
     named: tuple[str, ...] = ()
     withheld: tuple[str, ...] = ()  # paths that the command names but were not sent
-    mirror: bool = False  # what the task removes is removed at home, too
+    mirror: bool = False  # --mirror; see `removes_at_home` in ways.py
     recipe: tuple[str, ...] = ()  # what leoronic_retry needs to read the inputs again
     umask: int | None = None  # the caller's; None if that is unknown
 
@@ -556,6 +559,7 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "stay": DIGEST,
     "setid": flag,
     "seen": NUMBER,
-    "rm": flag,
+    "rm": matching(f"{REMOVE}|{KEEP}|{IF_ASKED}"),
+    "out": parse_path,
 }
-_UNSTORED = Submitter(may_remove=False)  # what the absence of each field means
+_UNSTORED = Submitter(removals="")  # what the absence of each field means

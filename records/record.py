@@ -48,7 +48,7 @@ class Phase(IntEnum):
     LOST = 2  # its worker is gone
     RETURNED = 3  # handed back, or void; this does not count as an attempt
     ENDED = 4
-    UNDONE = 5  # it ended, but its results were lost before they were used
+    UNDONE = 5  # it ended, but its results were lost, or could not be delivered whole
 
 
 UNFINISHED = (State.WAITING, State.RUNNING)
@@ -529,6 +529,8 @@ class Record:
         attempts = set()
         for key, run in self.runs.items():
             counts_as = Phase.LOST if run.phase is Phase.UNDONE else run.phase
+            if run.phase is Phase.UNDONE and "void" in run.detail:
+                continue
             if counts_as is phase and not (run.is_good or self.is_excused(run)):
                 if not (run.is_in_range or run.is_sealed and run.phase is Phase.LOST):
                     attempts.add(run_order(key)[0])
@@ -619,6 +621,12 @@ class Record:
     def awaits_disk(self) -> bool:
         """Whether its results will be delivered once a disk is back or has room."""
         return self.delivery_error.startswith(AWAITS_DISK)
+
+    @property
+    def may_arrive(self) -> bool:
+        """Whether it has results that will be delivered without the user's help."""
+        is_due = bool(self.home) and self.is_away
+        return is_due and (self.awaits_disk or not self.undelivered)
 
     @property
     def disks(self) -> Disks:

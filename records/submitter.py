@@ -36,6 +36,9 @@ MISSES_MAX = 4  # dummies that a task opens before it gets the whole directory
 USUAL, MINE, ANY, NODE = "usual", "mine", "", "node"
 # How the direct runs of a job are ordered: as in a loop, or as --direct asks.
 IN_TURN, SIDE_BY_SIDE = "turn", "side"
+# Whether the files that a task removes are removed at home, or kept (--no-remove). With
+# --no-send it cannot tell what else it has done with them, so --mirror has to ask.
+REMOVE, KEEP, IF_ASKED = "remove", "keep", "asked"
 # These stand in `Needs.files` where a file's name would. No path has two slashes.
 VARIABLES_NAME = "//variables"
 GIVEN_NAME = "//given"  # the values of --env, if the record has only their names
@@ -113,9 +116,12 @@ class Submitter(NamedTuple):
     # A checksum of the direct runs before this step that were known to have ended
     # before its directory was listed; see cluster/contents/inheritance.py.
     direct_seen: int = 0
-    # False for a task of formats up to 7, which removes the user's files only with
-    # --mirror. A direct run could not keep to that.
-    may_remove: bool = True
+    # REMOVE, KEEP or IF_ASKED. Formats up to 7 store none, and their tasks keep the
+    # rules of delivery with which they were added; see `is_exact` in ways.py.
+    removals: str = REMOVE
+    # A path outside the directory that the task spells out, and may write to. A copy
+    # would do that unobserved.
+    outside: str = ""
 
     @property
     def is_open_ended(self) -> bool:
@@ -169,6 +175,7 @@ def demands_of(submitter: Submitter | None) -> Submitter | None:
         missed=(),
         above=".." if submitter.above else "",
         paths=(),
+        outside="a path outside the directory" if submitter.outside else "",
         usage="",
         is_tools_only=False,
         features="",

@@ -8,7 +8,6 @@ there directly reports what it has done to each (node/runs/direct_writes.py).
 from __future__ import annotations
 
 from enum import Enum
-from typing import Iterable
 
 from records.compat import NamedTuple
 
@@ -30,16 +29,6 @@ class OutsideTarget(NamedTuple):
     path: str
     sharing: Sharing
     is_result: bool  # At the add, a file was there as an earlier task had left it.
-
-    @property
-    def is_replaceable(self) -> bool:
-        """Whether a result from another machine may take the place of that file."""
-        return self.is_result and self.sharing is not Sharing.COMMON
-
-
-def own_paths(targets: Iterable[OutsideTarget]) -> list[str]:
-    """Return the paths of those targets that no other task has."""
-    return [target.path for target in targets if target.sharing is Sharing.OWN]
 
 
 class DirectWrite(str, Enum):

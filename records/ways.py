@@ -9,8 +9,8 @@ from __future__ import annotations
 from enum import Enum
 
 from records.needs import Needs
-from records.record import Detail, Phase, Record, Run
-from records.submitter import ANY, MINE, NODE, Submitter
+from records.record import Detail, Record, Run
+from records.submitter import ANY, KEEP, MINE, NODE, REMOVE, Submitter
 
 ADDED_BEFORE_2_0 = (
     "it was added before version 2.0, when a task did not remove your files. "
@@ -22,7 +22,7 @@ class Way(str, Enum):
     """Whose files and programs a run sees. The value is stored in its grant."""
 
     FULL = "full"  # the caller's, at their real paths
-    LOCAL = "local"  # a directory view on the caller's own machine
+    LOCAL = "local"  # a view on the caller's own machine
     DIRECTORY = "directory"  # the caller's at its path; the rest is the node's
     PLAIN = "plain"  # a copy: a workspace, with dummies for what was not sent
     DIRECT = "direct"  # the real directory on the caller's own machine
@@ -77,43 +77,49 @@ def obstacle_to_direct(needs: Needs) -> str:
         return "it was added inside a view"
     if needs.results != "*":
         return "it has --results" if needs.results else "it has --no-results"
-    if not (submitter.may_remove or (needs.workspace and needs.workspace.mirror)):
+    if submitter.removals == KEEP:
+        return "it has --no-remove"
+    if not (submitter.removals or (needs.workspace and needs.workspace.mirror)):
         return ADDED_BEFORE_2_0
     return ""
 
 
+def is_exact(needs: Needs) -> bool:
+    """Return whether a task's changes must arrive as a local bash would make them.
+
+    For a pool, --no-send and the tasks of earlier formats, a delivery does what it can,
+    and reports the rest.
+    """
+    submitter = needs.submitter
+    if submitter is None or submitter.is_pool:
+        return False
+    return submitter.removals in (REMOVE, KEEP)
+
+
+def removes_at_home(needs: Needs) -> bool:
+    """Return whether a delivery removes the files that a task has removed.
+
+    A task that brings only some of its results may have moved a file into another.
+    """
+    if needs.workspace is not None and needs.workspace.mirror:
+        return True
+    is_asked = needs.submitter is not None and needs.submitter.removals == REMOVE
+    return is_asked and is_exact(needs) and needs.results == "*"
+
+
+def has_whole_tree(needs: Needs, run: Run) -> bool:
+    """Return whether a run's view collects its writes outside the directory too."""
+    way = way_of(run.detail)
+    submitter = needs.submitter
+    if way is not Way.LOCAL or submitter is None:
+        return way is Way.FULL
+    is_as_it_is = submitter.is_pool or asks_for_nodes_programs(needs, submitter)
+    return not (is_as_it_is or run.is_sealed)  # The seal allows no such write.
+
+
 def may_write_outside(run: Run) -> bool:
     """Return whether a run's result can have entries outside its directory."""
-    return way_of(run.detail) is Way.FULL and not run.is_untrusted
-
-
-def runs_writing_outside(record: Record) -> list[Run]:
-    """Return the runs that may have written outside their directory at home.
-
-    Unlike all other writes, these stay even if the run does not count.
-    """
-    submitter = record.needs.submitter
-    if submitter is None or submitter.is_pool:
-        return []
-    if not (
-        record.needs.targets or submitter.above or submitter.home or submitter.paths
-    ):
-        return []
-    return [
-        run
-        for run in record.runs.values()
-        if way_of(run.detail) is Way.LOCAL or run.detail.get("node") == record.adder
-        if run.phase is not Phase.RETURNED or "at" in run.detail or "void" in run.detail
-        if not (run.is_sealed or run.is_direct)
-    ]
-
-
-def was_cut_off_at_home(record: Record) -> bool:
-    """Return whether such a run may have left a partial result."""
-    return any(
-        run.phase in (Phase.LOST, Phase.RETURNED)
-        for run in runs_writing_outside(record)
-    )
+    return way_of(run.detail) in (Way.FULL, Way.LOCAL) and not run.is_untrusted
 
 
 def disk_of_run(record: Record, run_key: str, lasting_id: str) -> int:

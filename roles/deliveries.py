@@ -35,21 +35,19 @@ from node.transfer.fetching import Transfers
 from node.view.caller.kept_versions import KeptVersions
 from records.compat import Protocol
 from records.ended import CauseKind, classify
-from records.record import Content, Phase, Record
+from records.record import Content, Record
 from records.submitter import DIRECTORY_NAME
-from records.targets import own_paths
 from records.ways import (
+    is_exact,
     may_write_outside,
-    runs_writing_outside,
-    was_cut_off_at_home,
+    obstacle_to_direct,
+    removes_at_home,
     way_of,
 )
 
 if TYPE_CHECKING:
     from cluster.core import Core
     from commands.port.call import CallContext
-
-UNDONE_MAX = 2  # results of a task that are dropped; then both versions are kept
 
 
 class FilesHost(Protocol):
@@ -110,7 +108,6 @@ class ResultDeliveries:
     async def bring(self, record: Record, run_key: str, node: str) -> None:
         """Deliver a run's result to its home on a node, and tell the core."""
         request = self._request(record, run_key, record.home.directory, overwrite=True)
-        request = request._replace(may_rerun_here=self._may_rerun_here(record, run_key))
         outcome = await self._deliveries.deliver(node, request)
         if outcome.status is DeliveryStatus.BLOCKED:
             if not self._core().deliveries.obstacle_of(record):
@@ -121,29 +118,9 @@ class ResultDeliveries:
         notes, _ = split_report(outcome.text)
         if outcome.status is DeliveryStatus.FAILED:
             self._owner.tell(f"{record.shown} was not delivered: {outcome.text}")
-        elif notes:
+        elif notes and outcome.status is DeliveryStatus.DELIVERED:
             self._owner.tell(f"{record.shown}: {notes}")
         self._report(record, run_key, outcome)
-
-    def _may_rerun_here(self, record: Record, run_key: str) -> bool:
-        """Return whether a run at home can count instead of another machine's."""
-        if len(record.runs) == 1 or not may_write_outside(record.runs[run_key]):
-            return False
-        scheduler = self._core().scheduler
-        home = scheduler.caller_of(record)
-        submitter = record.needs.submitter
-        if any(run.is_good for run in runs_writing_outside(record)):
-            return True
-        if (
-            home is None
-            or home.draining
-            or home.paused
-            or record.has_run_out_of_memory()
-        ):
-            return False
-        undone = sum(run.phase is Phase.UNDONE for run in record.runs.values())
-        may_repeat = bool(submitter and submitter.may_repeat) and undone < UNDONE_MAX
-        return may_repeat and was_cut_off_at_home(record)
 
     async def bring_interim(
         self, record: Record, run_key: str, node: str
@@ -213,7 +190,7 @@ class ResultDeliveries:
         traces = self._core().scheduler.traces
         is_in_view = way_of(run.detail).has_callers_programs
         has_inputs = is_in_view or workspace is None or not workspace.withheld
-        mirror = workspace is not None and workspace.mirror
+        mirror = removes_at_home(record.needs)
         is_barred = mirror and submitter is not None and submitter.reads_unkept_status
         origin = Origin(
             run=run_key,
@@ -231,7 +208,9 @@ class ResultDeliveries:
             is_repeat=record.setbacks > 0,
             is_untrusted=run.is_untrusted,
             may_write_outside=may_write_outside(run),
-            replaceable=[t.path for t in record.needs.targets if t.is_replaceable],
+            is_exact=is_exact(record.needs),
+            may_run_directly=_may_run_directly(record, run_key),
+            only_creates=_only_creates(record, run_key),
             line=record.command,
             named=_named_paths(record),
             has_others=traces.has_unfinished(
@@ -240,8 +219,6 @@ class ResultDeliveries:
         )
         if workspace is not None and workspace.umask is not None:
             origin = origin._replace(umask=workspace.umask)
-        if len(record.runs) > 1:
-            origin = origin._replace(maybe_partial=own_paths(record.needs.targets))
         return origin
 
     def _request(
@@ -292,6 +269,24 @@ class ResultDeliveries:
     def _report(self, record: Record, run_key: str, outcome: DeliveryOutcome) -> None:
         status = Delivery[outcome.status.name]
         self._core().on_delivery(record.key, run_key, status, outcome.text)
+
+
+def _may_run_directly(record: Record, run_key: str) -> bool:
+    """Return whether a direct run may take the place of one that has ended."""
+    needs = record.needs
+    run = record.runs[run_key]
+    if needs.submitter is None or not needs.submitter.may_repeat or record.brought:
+        return False
+    is_repeatable = run.is_good and "connected" not in run.detail
+    return is_repeatable and is_exact(needs) and not obstacle_to_direct(needs)
+
+
+def _only_creates(record: Record, run_key: str) -> bool:
+    run = record.runs[run_key]
+    if run.is_good or not is_exact(record.needs):
+        return False
+    cause = classify(run.detail.get("cause", ""))
+    return bool(record.value) or cause is CauseKind.LEFT_WRITING
 
 
 def _named_paths(record: Record) -> list[str]:

@@ -21,10 +21,9 @@ from node.runs.shared_way import SharedWay
 from node.view.worker.view_servers import ViewServers
 from node.workspace.run_files import RunFiles
 from records import submitter
-from records.noted_disks import DIRECT
 from records.record import Content, Record, State
 from records.submitter import DIRECTORY_NAME
-from records.ways import Way, may_write_outside, way_of
+from records.ways import Way, way_of
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -108,15 +107,14 @@ class NodeFiles:
 
     def _open_way(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
         way = self._way_for(runs, recorder)
-        record = runs[0].record
+        key, record = runs[0]
         hold = DiskHold()
-        has_targets = any(run.record.needs.targets for run in runs)
-        if has_targets and record.needs.file(DIRECTORY_NAME):
+        if record.needs.targets and record.runs[key].is_direct:
             from node.delivery.journal import journal_of
             from node.runs.direct_writes import DirectWrites
 
             journal = journal_of(self._owner.config.home)
-            way = DirectWrites(way, self.views(), journal, runs, hold)
+            way = DirectWrites(way, self.runs.loop, journal, record, hold)
         piece = record.needs.piece
         if piece is not None:
             from node.runs.piped_input import PipedInput
@@ -126,27 +124,13 @@ class NodeFiles:
             from node.runs.unsent_input import UnsentInput
 
             way = UnsentInput(way, self.runs.loop, recorder)
-        return self._with_disks(way, runs, hold) if record.disks else way
-
-    def _with_disks(
-        self, way: RunWay, runs: Sequence[GrantedRun], hold: DiskHold
-    ) -> RunWay:
-        """Add a guard to a way, if its runs may use their caller's disks themselves."""
-        key, record = runs[0]
         caller = record.needs.submitter
-        offer = self._offer
-        is_local = caller is not None and caller.is_at(
-            offer["lasting_id"], offer["site"]
-        )
-        is_direct = any(disk.use >= DIRECT for disk in record.disks)
-        if not (is_local or (is_direct and may_write_outside(record.runs[key]))):
-            return way
-        from node.delivery.journal import journal_of
-        from node.runs.callers_disks import CallersDisks, GuardedNode
+        place = self._offer["lasting_id"], self._offer["site"]
+        if record.disks and caller is not None and caller.is_at(*place):
+            from node.runs.callers_disks import CallersDisks
 
-        journal = journal_of(self._owner.config.home)
-        views = None if is_local else self.views()
-        return CallersDisks(way, runs, hold, GuardedNode(self.runs, journal, views))
+            way = CallersDisks(way, runs[0], hold, self.runs)
+        return way
 
     def _way_for(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
         """Return the object that prepares the files of these runs, by their way."""

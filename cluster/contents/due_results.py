@@ -22,6 +22,7 @@ from typing import Callable, Mapping
 from cluster.contents.inheritance import Chains, Parents, parents_of
 from cluster.effects import Bring
 from cluster.owner import Owner
+from cluster.scheduling.jobs.verdicts import INDIRECT
 from records.encoding import WORDS_CHARS
 from records.record import (
     AWAITS_DISK,
@@ -34,7 +35,6 @@ from records.record import (
     Record,
     State,
 )
-from records.ways import runs_writing_outside
 from taskqueue import Queue
 
 AT_ONCE = 8  # deliveries to one directory
@@ -53,6 +53,7 @@ class Delivery(Enum):
     FAILED = "failed"  # the results are kept, and the task does not run again
     BLOCKED = "blocked"  # a disk is away or full; it is tried again
     LOST = "lost"  # no node has the results, so the task runs again
+    VOID = "void"  # they cannot arrive whole, so the job runs directly
     UNREACHABLE = "unreachable"  # its home does not answer; it is tried again
 
 
@@ -293,8 +294,7 @@ class DueResults:
         """Return whether a duplicate run at home could overwrite a task's results."""
         if len(record.runs) == 1:
             return False
-        direct = [run for run in record.runs.values() if run.is_direct]
-        runs = runs_writing_outside(record) + direct
+        runs = [run for run in record.runs.values() if run.is_direct]
         is_on_ghost = any(run.phase in LIVING and run.worker == node for run in runs)
         return is_on_ghost or bool(runs and record.key in self._running.values())
 
@@ -332,8 +332,9 @@ class DueResults:
             self._queue.set_undelivered(key, text or "delivery failed")
         elif outcome is Delivery.BLOCKED:
             self._on_blocked(record, (AWAITS_DISK + text)[:WORDS_CHARS])
-        elif outcome is Delivery.LOST and run_key in record.runs:
-            self._queue.advance(key, run_key, Phase.UNDONE)
+        elif outcome in (Delivery.LOST, Delivery.VOID) and run_key in record.runs:
+            why = {"void": text, "blame": INDIRECT} if outcome is Delivery.VOID else {}
+            self._queue.advance(key, run_key, Phase.UNDONE, **why)
             self._queue.set_undelivered(key, "")
 
     def _on_blocked(self, record: Record, why: str) -> None:

@@ -22,7 +22,8 @@ from conditions import ConditionKind
 from node.config.node_settings import read_resources
 from records.needs import NO_NEEDS, Needs, StartTime
 
-NOT_DIRECT = "--results --no-results --no-send --everywhere --race --home".split()
+NOT_DIRECT = """--results --no-results --no-remove --no-send --everywhere --race
+    --home""".split()
 
 
 class Options:
@@ -72,6 +73,10 @@ class Options:
     def _check_conflicts(self) -> None:
         if "-i" in self and "-n" in self:
             raise UsageError("-i sends standard input and -n does not. Give only one")
+        if "--mirror" in self and "--no-remove" in self:
+            raise UsageError(
+                "--mirror removes files and --no-remove keeps them. Give only one"
+            )
         others = [option for option in NOT_DIRECT if option in self]
         if self.get("--programs", "mine") != "mine":
             others.append("--programs " + self.get("--programs"))

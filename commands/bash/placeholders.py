@@ -244,10 +244,10 @@ class Template:
         )
         kept = {marker for c in commands for marker in _markers_that_keep_paths(c)}
         contexts = _contexts(self.lines)
-        polls = (MARKER.findall("".join(c.words)) for c in commands if _is_polling(c))
-        # Whether it may wait for somebody else to change the caller's directory.
-        self.polls_directory = any(
-            by_marker[m][0][0] != "{" for each in polls for m in each
+        polls = [" ".join(c.words) for c in commands if _is_polling(c)]
+        # Whether it may wait for somebody else to change the caller's files.
+        self.polls_files = any(map(_TESTS_OUTSIDE.search, polls)) or any(
+            by_marker[m][0][0] != "{" for each in polls for m in MARKER.findall(each)
         )
         self.slots: dict[str, ValuePlaceholder] = {}  # by marker
         self._holes: dict[str, _Hole] = {}  # likewise
@@ -367,6 +367,10 @@ def _root_pattern(root: str) -> str:
     name = "".join(c if c.isalnum() else r"\\?" + re.escape(c) for c in root[1:])
     start = r"(?:(?<![\w./~:}*-])|(?<=\s-[A-Za-z]))"
     return start + "/" + name + r"(?![^/\s'\"`;&|()<>,:])"
+
+
+# A test of a file that may lie outside the directory, and is not the node's own.
+_TESTS_OUTSIDE = re.compile(r" -[defrsSwx] (?:\.\./|[~$]|/(?!(?:dev|proc|sys|run)/))")
 
 
 def _is_polling(command: syntax.Command) -> bool:

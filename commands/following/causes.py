@@ -26,7 +26,7 @@ from commands.port.call import Call
 from commands.port.terms import SHELL_TERMS, Terms
 from commands.port.wording import counted, listed
 from leoronic.shared.credentials import has_known_name
-from records.ended import HAD_WRITTEN, CauseKind, classify
+from records.ended import CauseKind, classify
 from records.record import Evidence, Record, State, evidence_in
 from records.submitter import Submitter
 from records.ways import Way, asks_for_nodes_programs, way_of
@@ -152,9 +152,7 @@ def _unchecked(core: Core, record: Record) -> str:
     is_local = way_of(detail) is Way.LOCAL or detail.get("node") in (None, record.adder)
     if is_local or "void" in detail:
         return ""
-    why = why_unchecked(
-        record.needs, submitter, "connected" in detail, "wrote" in detail
-    )
+    why = why_unchecked(record.needs, submitter, "connected" in detail)
     findings = core.scheduler.verdicts.findings(record)
     if "sign" in detail and (findings is None or findings.is_to_check(record)):
         why = "it could not go there"
@@ -188,8 +186,6 @@ def _advice_for_void(
     if has_connected:
         again = "Check what it has sent. To run it on this machine, add: --direct"
         return again + _advice_to_send(evidence.void, SHELL_TERMS)
-    if HAD_WRITTEN in evidence.void:
-        return "Check that file. To run the line in the real directory, add: --direct"
     if classify(evidence.void) is CauseKind.TOO_OLD:
         return f"Use a newer machine, or {reasons.FOR_OLD_PROCESSORS}"
     if not submitter.may_repeat and not submitter.direct:

@@ -17,7 +17,6 @@ from node.workspace.cache_names import is_cache
 from node.workspace.loading import load_manifest
 from records.digests import is_in_place
 from records.record import NO_CONTENT, SMALL_BYTES, Record, Run, State
-from records.targets import Sharing
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -80,10 +79,6 @@ def _has_machine(core: Core, record: Record) -> bool:
 
 
 async def _has_left_files(call: Call, record: Record) -> bool:
-    if any(
-        target.sharing is not Sharing.COMMON for target, _ in record.direct_writes()
-    ):
-        return True
     size, digest = record.result_manifest()
     run = record.runs[record.telling_run() or ""]
     if run.is_at_home or not digest:  # Its manifest must not be copied here (D26).

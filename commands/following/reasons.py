@@ -39,6 +39,7 @@ from commands.machines.nodes import node_state
 from commands.port.call import Call
 from commands.port.wording import amount, counted, listed
 from conditions import Condition, ConditionKind
+from node.contents.delivery_notes import collisions_in, has_other_name
 from records.compat import NamedTuple
 from records.ended import HALTED, OUTRUN, CauseKind, classify, is_repairable
 from records.keys import run_order
@@ -300,8 +301,11 @@ def ending(record: Record) -> str:
     else:
         text = f"{name} is {record.state.value}{where}"
     if record.delivery_error:
-        text += f"; its results were not delivered: {record.delivery_error}. "
-        text += delivery_advice(record)
+        error = record.delivery_error
+        start = (
+            ", but" if has_other_name(error) else "; its results were not delivered:"
+        )
+        text += f"{start} {error}. {delivery_advice(record)}"
     return text
 
 
@@ -320,6 +324,10 @@ def delivery_advice(record: Record) -> str:
     fetch = f"leoronic_get {record.shown} [DEST]"
     if record.awaits_disk:
         return advice_for(record, record.delivery_error)
+    if collisions_in(record.delivery_error):
+        return "Give each task its own name for that, or put a scratch file in $TMPDIR"
+    if has_other_name(record.delivery_error):
+        return "Both versions are kept; choose one"
     if delivering_verb(record) == "retry":
         again = f"leoronic_retry {job_word(record)}"
         return f"Fetch them with: {fetch}, or fix that and type: {again}"

@@ -6,8 +6,9 @@ place of a dummy.
 
 from __future__ import annotations
 
+import os
 import time
-from typing import Mapping
+from typing import Iterator, Mapping
 
 from commands.inputs.job_disks import disks_of_job
 from commands.inputs.nested_calls import inherited
@@ -16,7 +17,8 @@ from commands.software.survey import Survey, keep_profile
 from leoronic.shared.tree import Tree, as_task_sees, view_root
 from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.indexing import Claims, make_index
-from node.view.directory_index import pack_index
+from node.view.directory_index import Scope, pack_index
+from node.view.places import is_within
 from records.submitter import DIRECTORY_NAME
 
 
@@ -45,6 +47,7 @@ def with_index(
     submitter = survey.submitter._replace(
         serves_views=serves,
         listed_us=listed_us,
+        outside=next(filter(_may_be_written, _data_outside(index.scope)), ""),
         is_unlisted=claims.words is not None and not index.is_complete,
     )
     return survey._replace(
@@ -53,6 +56,20 @@ def with_index(
         is_listed=index.is_complete,
         disks=disks_of_job(site, tree, claims, index.scope),
     )
+
+
+def _data_outside(scope: Scope) -> Iterator[str]:
+    for path in (*scope.written, *scope.named, *scope.spelled):
+        if scope.is_data(path) and not scope.is_nodes(path):
+            if not is_within(path, scope.directory):
+                yield path
+
+
+def _may_be_written(path: str) -> bool:
+    """Words such as the `/x/d` of sed name nothing in a folder that exists."""
+    while not os.path.lexists(path):
+        path = os.path.dirname(path)
+    return path != "/" and os.access(path, os.W_OK)
 
 
 def changed_since_fetched(site: WorkSite, jobs: Json) -> Json:

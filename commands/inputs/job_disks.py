@@ -39,7 +39,7 @@ class _DiskUses:
         self.mounts = {
             mount.point: mount
             for mount in mount_table().values()
-            if mount.kind != "autofs" and mount.point not in places.NODES_FOLDERS
+            if mount.kind != "autofs" and mount.point not in ("/run", *places.SCRATCH)
             if not places.is_within_any(mount.point, KERNELS)
             if not places.is_within(state, mount.point)
         }

@@ -33,8 +33,8 @@ IN_CODE_MAX = 200  # paths in OutsidePaths.in_code
 PATH_CHARS_MAX = 1000  # A longer word is not taken for a path.
 FOLDERS_MAX = 2000  # folders that are tried as repositories, nearest the top first
 # Every machine has its own files in the first folders, except within the second ones.
-MACHINE_FOLDERS = ("/dev", "/proc", "/sys", "/run")
-USER_FOLDERS = ("/dev/shm", places.REMOVABLE)
+MACHINE_FOLDERS = places.NODES_FOLDERS
+USER_FOLDERS = ("/dev/shm", "/run/media")
 
 # A comment: a line that starts with `#` or `//`, except `#include`, or a final ` #
 # note` without quotes.
@@ -233,8 +233,6 @@ class OutsidePaths:
                 if not (is_relative and places.is_within(target, top)):
                     shown = os.path.relpath(target, top) if is_relative else target
                     self._add_above(shown, is_certain=False)
-                    # In /tmp, a full view has only the folders of spelled-out files.
-                    self.in_code[_file_near(target)] = None
 
     def _add_implied(self, implied: _Implied) -> None:
         for rest in implied.in_home:
@@ -312,12 +310,6 @@ def _sets_expiry(settings: str) -> bool:
     return False
 
 
-def _file_near(target: str) -> str:
-    """Return the target of a GitLink if it is a file, or else its repository's HEAD."""
-    heads = f"{target}/HEAD", f"{os.path.dirname(target)}/HEAD"
-    return next(filter(os.path.isfile, (target, *heads)), target)
-
-
 def _leads_up(path: str) -> bool:
     return (os.path.normpath(path) + "/").startswith("../")
 
@@ -349,7 +341,11 @@ def _to_look_for(path: str) -> str:
     there = path
     while there.strip("/") and not os.path.exists(there):  # A task may create it.
         there = os.path.dirname(there)
-    if not there.strip("/") or there in (*places.NODES_FOLDERS, *USER_FOLDERS):
+    if not there.strip("/") or there in (
+        *MACHINE_FOLDERS,
+        *places.SCRATCH,
+        *USER_FOLDERS,
+    ):
         return ""
     with suppress(OSError):
         if os.path.isfile(there) and os.path.getsize(there):
@@ -363,4 +359,4 @@ def _to_look_for(path: str) -> str:
             if next(names, None) is not None:
                 return there + "/"
     # What is empty in /tmp is a lock or scratch space, of which each node has its own.
-    return "" if os.path.dirname(there) in places.NODES_FOLDERS else there
+    return "" if os.path.dirname(there) in places.SCRATCH else there

@@ -160,7 +160,7 @@ def _real_folder(folder: str) -> str:
 def _may_hold_result(path: str) -> bool:
     """Rule out each machine's scratch files, and words such as the `/x/d` of sed."""
     scratch = next((top for top in places.SCRATCH if places.is_within(path, top)), "")
-    if len(path) > PATH_CHARS_MAX or (places.is_nodes(path) and not scratch):
+    if len(path) > PATH_CHARS_MAX or places.is_nodes(path):
         return False
     first, _, rest = path[len(scratch) + 1 :].partition("/")
     return bool(rest) and os.path.isdir(f"{scratch}/{first}")

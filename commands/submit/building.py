@@ -138,14 +138,14 @@ class Builder:
         """The files of the latest portion."""
         return self._reading.reply
 
-    async def first_tasks(self, home: str) -> list[NewTask]:
+    async def first_tasks(self) -> list[NewTask]:
         """Check the commands of all rows, and return the tasks of the first batch."""
         await self._begin_portion()
         roots = () if self._recipe.no_send else self.reply.roots
         template = await template_of(self._call, self._values, roots)
         self._templates = [template]
         submitter = self._model.needs.submitter
-        if submitter is not None and await self._waits_for_path(template, home):
+        if submitter is not None and template.polls_files:
             self._hides_views = True
         if submitter is not None and roots:
             self._templates.append(await template_of(self._call, self._values, ()))
@@ -203,12 +203,6 @@ class Builder:
         if any([root in text for text in texts for root in self.reply.roots]):
             typed = fill(self._templates[1], row + 1, values)
         return command, "" if typed == command else typed
-
-    async def _waits_for_path(self, template: Template, home: str) -> bool:
-        """Return whether the line waits for a path in its directory, or in `home`."""
-        if template.polls_directory or not home or home not in self._values.command:
-            return template.polls_directory
-        return (await template_of(self._call, self._values, [home])).polls_directory
 
     async def _warn_if_redirected(self) -> None:
         """Warn that --no-results drops what is written to a redirected path.
@@ -305,7 +299,7 @@ async def build_prepared(
     builder = Builder(call, prepared, reading)
     rest = None
     try:
-        tasks = await builder.first_tasks(_home_in(shell))
+        tasks = await builder.first_tasks()
         read = reading.reply.variables_read
         await check_unsent(call, prepared.values.command, request, read)
         rest = builder if builder.remaining else None
@@ -327,10 +321,6 @@ async def build_prepared(
         is_listed=builder.is_listed,
         stdin_bytes=size,
     )
-
-
-def _home_in(shell: Shell | None) -> str:
-    return shell.variables.get("HOME", "").rstrip("/") if shell else ""
 
 
 def _with_piece(needs: Needs, piece: File) -> Needs:

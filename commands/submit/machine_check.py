@@ -190,7 +190,7 @@ async def settle(
         may_repeat=wishes.may_repeat,
         direct=wishes.direct,
         direct_seen=wishes.direct_seen,
-        may_remove=wishes.may_remove,
+        removals=wishes.removals,
         reads_unkept_status=bool(survey.unkept_status),
     )
     await unknown_program.refuse_functions(call, map(shown_requirement, survey.absent))

@@ -23,7 +23,17 @@ from leoronic.shared.task_options import PROGRAMS_VARIABLE, PROGRAMS_WORDS
 from records.compat import NamedTuple
 from records.needs import Needs, Workspace
 from records.record import NewTask
-from records.submitter import ANY, MINE, NODE, SIDE_BY_SIDE, USUAL, Submitter
+from records.submitter import (
+    ANY,
+    IF_ASKED,
+    KEEP,
+    MINE,
+    NODE,
+    REMOVE,
+    SIDE_BY_SIDE,
+    USUAL,
+    Submitter,
+)
 
 _DESCRIPTOR = re.compile(r"/dev/fd/([1-9][0-9])\b")
 
@@ -192,11 +202,13 @@ def _submitter_from_options(
     call: Call, options: Options, needs: Needs, programs: str
 ) -> Submitter:
     """Return the part of the tasks' submitter that the options decide."""
+    usual = IF_ASKED if "--no-send" in options else REMOVE
     return Submitter(
         programs=programs,
         is_for_one_machine=machine_check.is_for_one_machine(call.core, needs),
         may_repeat=needs.retries > 0 or "--retries" not in options,
         direct=SIDE_BY_SIDE if "--direct" in options else "",
+        removals=KEEP if "--no-remove" in options else usual,
         direct_seen=call.core.chains.ancestry(needs.after).direct_seen,
     )
 

@@ -22,6 +22,7 @@ from commands.submit.values import Values
 from node.contents.manifest import DIGEST, parents
 from records.compat import NamedTuple
 from records.record import NewTask, Record, State
+from records.ways import removes_at_home
 
 
 class Replacement(NamedTuple):
@@ -55,7 +56,8 @@ class ReplacedValues:
         workspace = record.needs.workspace
         if workspace is None or record.state not in (State.DONE, State.FAILED):
             return {}
-        removes = record.touched() or (workspace.mirror and record.state is State.DONE)
+        is_applied = removes_at_home(record.needs) and record.state is State.DONE
+        removes = record.touched() or is_applied
         replaced = (await self._history.replaced(record)).items()
         return {path: new for path, new in replaced if removes or new != ABSENT}
 

@@ -49,7 +49,7 @@ def make_report(notes: Sequence[str], not_removed: Sequence[str]) -> str:
     """Return the text for `Record.brought`."""
     parts = [join_notes(notes)] if notes else []
     if not_removed:
-        rule = "Files that tasks remove stay here, unless you add --mirror"
+        rule = "With this call's options, such files stay here unless you add --mirror"
         parts.append(f"{REMOVAL}{listed(not_removed)}. {rule}")
     return SEPARATOR.join(parts) or DELIVERED
 
@@ -80,6 +80,11 @@ def backup_in(notes: str, path: str) -> str:
     note = BACKED_UP.format(path=re.escape(abridged(path)), other=r"(.+?\.~[0-9]+~)")
     found = re.search(f"(?:^|{SEPARATOR}){note}", notes)
     return found[1] if found else path + ".~*~"
+
+
+def has_other_name(problem: str) -> bool:
+    """Return whether a delivery's problem is a file that has arrived as NAME.1."""
+    return re.search(r"; (?:this|the) (?:result|version) is in ", problem) is not None
 
 
 def collisions_in(notes: str) -> list[tuple[str, str]]:

@@ -158,7 +158,6 @@ class DiskHold:
         self._held: dict[NotedDisk, tuple[int, Mount]] = {}
         self._connections: dict[NotedDisk, int] = {}  # when each was first held
         self.minds_reconnections = True
-        self.foreign: Disks = ()  # Only another machine has these, even within ours.
 
     def add(self, disks: Iterable[NotedDisk]) -> None:
         """Hold further disks."""
@@ -176,9 +175,9 @@ class DiskHold:
 
     def path_of(self, path: str) -> str:
         """Like `path_to`, for a path without links; '' if it is on no held disk."""
-        around = (each for each in (*self._held, *self.foreign) if each.has(path))
+        around = (each for each in self._held if each.has(path))
         disk = max(around, default=None)
-        if disk is None or disk not in self._held:
+        if disk is None:
             return ""
         return self.path_to(disk) + path[len(disk.point) :]
 

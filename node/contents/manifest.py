@@ -73,6 +73,15 @@ class InodeFate(str, Enum):
     UNKNOWN = "unknown"
 
 
+class Writing(str, Enum):
+    """How a task has written a file; see node/kernel/write_log.py."""
+
+    UNOBSERVED = ""
+    PLAIN = "plain"
+    UPDATE = "update"  # If the file is new, the task may have looked for it first.
+    APPEND = "append"  # It has only added the bytes from `Entry.added_from` on.
+
+
 def may_be_program(path: str, mode: int) -> bool:
     """Return whether a file is executable, or seems to be a shared library."""
     return bool(mode & 0o100) or ".so" in path
@@ -100,6 +109,8 @@ class Entry(NamedTuple):
     public: int = 0  # the rights that everyone has, if there is an audience
     inode: InodeFate = InodeFate.UNKNOWN
     listing: str = ""  # of the git index that the task was given; see git_index.py
+    writing: Writing = Writing.UNOBSERVED
+    added_from: int = 0
 
     @property
     def is_large(self) -> bool:
@@ -151,13 +162,17 @@ class Manifest(NamedTuple):
         """Return the entries outside the directory as a result for /."""
         return Manifest(self.source, dict(self.outside), is_marked=self.is_marked)
 
-    def inline(self) -> list[Entry]:
-        """Return the files that have bytes in it, in their order.
-
-        The paths of those outside the directory are absolute.
-        """
+    def as_one(self) -> Manifest:
+        """Return it with those entries among the others, by their absolute paths."""
+        if not self.outside:
+            return self
         outside = (e._replace(path="/" + e.path) for e in self.outside.values())
-        entries = (*self.entries.values(), *outside)
+        entries = {**self.entries, **{entry.path: entry for entry in outside}}
+        return self._replace(entries=entries, outside={})
+
+    def inline(self) -> list[Entry]:
+        """Return the files that have bytes in it, in their order, as `as_one` does."""
+        entries = self.as_one().entries.values()
         files = (entry for entry in entries if entry.size and not entry.is_large)
         return sorted(files, key=lambda entry: entry.offset)
 
@@ -196,8 +211,8 @@ def read_inline(source: BinaryIO, entry: Entry) -> Iterator[bytes]:
 
 
 def parents(path: str) -> Iterator[str]:
-    """Yield the directories above a relative path, outermost first."""
-    slash = path.find("/")
+    """Yield the directories above a path, outermost first, without . and /."""
+    slash = path.find("/", 1)
     while slash >= 0:
         yield path[:slash]
         slash = path.find("/", slash + 1)
@@ -461,6 +476,8 @@ def _with_optional(entry: Entry, given: object) -> Entry:
         public=_number(values["public"], 0, 0o7),
         inode=InodeFate(_text(values["inode"])),
         listing=_text(values["listing"]),
+        writing=Writing(_text(values["writing"])),
+        added_from=_number(values["added_from"], 0, entry.size),
     )
 
 

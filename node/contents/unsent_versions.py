@@ -47,11 +47,6 @@ def parse_served(version: str) -> tuple[Stamp, SeenBytes]:
     return Stamp._make(map(int, words[:count])), SeenBytes(" ".join(words[count:]))
 
 
-def is_unread(version: str) -> bool:
-    """Return whether a version shows that its view has served none of the file."""
-    return version.startswith(PREFIX) and len(version.split()) <= 1 + len(Stamp._fields)
-
-
 def has_unsent_version(version: str, path: str, status: os.stat_result) -> bool:
     """Return whether a file is known to be as a task saw it. Raises OSError."""
     if version.startswith(PREFIX):

@@ -9,6 +9,7 @@ import os
 import stat
 import time
 from contextlib import suppress
+from typing import Callable
 
 from leoronic.shared.tree import as_task_sees
 from node.contents import confinement, permissions, sqlite_files
@@ -18,20 +19,20 @@ from node.contents.disk_presence import DiskHold
 from node.contents.filesystem import set_mode
 from node.contents.manifest import LARGE_BYTES, Entry, Manifest, Reach
 from node.contents.spelling import Spellings, free_names
-from node.delivery.conflicts import Action, Origin
-from node.delivery.destination import DeliverySite, has_log, version_at
+from node.delivery.conflicts import FOR_A_DIRECT_RUN, Action, Origin, RunIsVoid
+from node.delivery.destination import DeliverySite, has_log, located, version_at
 from node.delivery.journal import Delivered, Provenance
 from node.delivery.single_copies import DeliveredFile, keep_for_tasks
 from node.delivery.staging import StagedEntry
 from node.delivery.writers import Writer
+from node.workspace.cache_names import is_cache
 
 
 class Arrival:
     """The state and the rules for placing one result in the directory `top`.
 
     `top` exists, and its path has no links. With `overwrite` false, every existing file
-    stays as it is. With `is_outside`, the manifest is the part of a result that lies
-    outside the task's directory.
+    stays as it is. An entry with an absolute path lies outside that directory.
     """
 
     def __init__(
@@ -41,7 +42,6 @@ class Arrival:
         manifest: Manifest,
         origin: Origin,
         overwrite: bool,
-        is_outside: bool,
     ) -> None:
         if manifest.is_confined:
             origin = origin._replace(is_untrusted=True)
@@ -50,7 +50,6 @@ class Arrival:
         self.manifest = manifest
         self.origin = origin
         self.overwrite = overwrite
-        self.is_outside = is_outside
         self.notes = list(manifest.notes)
         self.problems = list(manifest.problems)
         self.disks = DiskHold()  # those of its Staging
@@ -62,7 +61,11 @@ class Arrival:
         self._expected: dict[str, Entry] = {}  # by the paths that they are to have
         self.changed_folders: set[str] = set()  # to be synced
         self._creation_limits: dict[str, int] = {}  # by directory
-        self._prefix = "/" if as_task_sees(top) == "/" else ""  # begins paths in notes
+        self.is_cache: Callable[[str], bool] = is_cache  # for a path in the result
+
+    def at(self, path: str) -> str:
+        """Return where a path of the result is, with any links on the way."""
+        return located(self.top, path)
 
     @property
     def is_trusted(self) -> bool:
@@ -83,25 +86,16 @@ class Arrival:
         is_open = self.overwrite and not self.site.protected.covers(full)
         return is_plain and is_open and self.may_touch(full)
 
-    def may_displace(self, full: str, status: os.stat_result) -> bool:
-        """Return whether the result may change a file that exists.
+    @property
+    def may_be_void(self) -> bool:
+        """Whether a direct run can still take the place of this result."""
+        is_untouched = self.overwrite and not self.earlier
+        return is_untouched and self.origin.may_run_directly
 
-        Outside the task's directory, the file must have been delivered by a try of this
-        task, or by a task that it ran after; or it is an unchanged result that the
-        task's record lists.
-        """
-        if not self.is_outside:
-            return True
-        origin = self.origin
-        journal = self.site.journal
-        if full in origin.replaceable and journal.is_outside_result(full):
-            row = journal.at(full)
-            # A run at home leaves no row. An interrupted delivery leaves the new one.
-            if row is None or row.run == origin.run:
-                return True
-            return row.version == version_at(full, status)
-        row = self.delivery_at(full, status)
-        return row is not None and (row.task == origin.task or row.task in origin.after)
+    def void_for(self, action: Action, entry: Entry, who: str = "") -> RunIsVoid:
+        """Return the reason for one of the actions that FOR_A_DIRECT_RUN lists."""
+        text = FOR_A_DIRECT_RUN[action]
+        return RunIsVoid(text.format(path=self.shown(entry.path), who=who))
 
     def delivery_at(self, full: str, status: os.stat_result) -> Delivered | None:
         """Return the delivery that has put a file's present contents there, if any."""
@@ -113,9 +107,6 @@ class Arrival:
         self.placed.add(full)
         self.changed_folders.add(os.path.dirname(full))
         entry = self._expected.pop(full, None)
-        if entry is not None and self.is_outside:
-            with suppress(OSError):
-                self.site.journal.note_outside_result(full, os.lstat(full), True)
         if entry is not None and entry.size:
             with suppress(OSError):
                 time_ns = os.lstat(full).st_mtime_ns if entry.is_large else 0
@@ -204,19 +195,27 @@ class Arrival:
 
     def shown(self, path: str) -> str:
         """Return a path of the result as a note names it."""
-        return abridged(self._prefix + path)
+        return abridged(path)
 
     def describe(self, action: Action, entry: Entry, other: str, who: str = "") -> str:
         """Return the note for an action that involves a second name."""
-        shown = other
+        shown = as_task_sees(other)
         if other.startswith(self.top.rstrip("/") + "/"):
-            shown = self._prefix + os.path.relpath(other, self.top)
+            shown = os.path.relpath(other, self.top)
         return action.value.format(path=self.shown(entry.path), other=shown, who=who)
 
     def note(self, note: str) -> None:
         """Tell the user something, unless it is empty."""
         if note:
             self.notes.append(note)
+
+    def note_departure(self, note: str) -> None:
+        """Tell the user where the files differ from those of a local bash.
+
+        If the task has promised those and succeeded, its call fails.
+        """
+        is_problem = self.overwrite and self.origin.is_exact and self.origin.succeeded
+        (self.problems if is_problem else self.notes).append(note)
 
     def record(
         self, entry: Entry, full: str, note: str, provenance: Provenance | None = None

@@ -20,22 +20,20 @@ from enum import Enum
 from functools import partial
 from typing import Callable, Iterable, Iterator, Mapping, Sequence
 
-from leoronic.shared.file_status import is_touched_since
-from leoronic.shared.tree import real_path, view_root
+from leoronic.shared.tree import real_path
 from node.contents.content_store import SMALL_OUTPUT_BYTES, ContentStore
 from node.contents.delivery_notes import abridged, join_notes, listed, make_report
 from node.contents.disk_presence import DiskAway, DiskHold, may_pass
 from node.contents.eviction import FREE_BYTES
-from node.contents.filesystem import make_directories, missing_directories, status_of
+from node.contents.filesystem import make_directories, missing_directories
 from node.contents.hashing import digest_of
-from node.contents.manifest import BadManifest, Kind, Manifest, Source
+from node.contents.manifest import BadManifest, Manifest, Source
 from node.delivery import single_copies
-from node.delivery.conflicts import Origin
-from node.delivery.destination import DeliverySite
+from node.delivery.conflicts import Origin, RunIsVoid
+from node.delivery.destination import DeliverySite, located
 from node.delivery.directory_thread import DirectoryThread, Steps
 from node.delivery.equal_inputs import find_equal_inputs
-from node.delivery.journal import OUTSIDE
-from node.delivery.outside import gathered, outside_notes, permitted_part
+from node.delivery.outside import gathered, permitted
 from node.delivery.placing import ResultPlacement
 from node.delivery.staging import (
     ContentUnavailable,
@@ -53,10 +51,8 @@ from node.legacy.format4 import result_of_full_view
 from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Loop
-from node.runs import partial_results
 from node.transfer.fetching import STALL_S, Transfers
-from node.view.directory_index import parse_index
-from node.view.writes.outside_writes import OutsideWrites
+from node.view.directory_index import Scope, parse_index
 from node.workspace.loading import load_manifest
 from records.compat import NamedTuple
 from records.ended import HOME_IS_ABSENT, HOME_IS_GONE, RESULT_CHANGED
@@ -67,7 +63,6 @@ ATTEMPTS = 6  # then the result counts as lost; its worker may be restarting mea
 JOBS_MAX = 20  # The delivered bytes are counted for this many recent jobs.
 PAUSE_S = 2.0  # between two attempts
 REFUSED = "a disk has refused "  # is followed by a path and an error
-REPEATED_AT_HOME = "a run here has begun to write the same files, so its result counts"
 
 
 class DeliveryStatus(Enum):
@@ -77,6 +72,7 @@ class DeliveryStatus(Enum):
     FAILED = "failed"  # The destination did not take all of it.
     BLOCKED = "blocked"  # A disk is away or full, so it should be tried again later.
     LOST = "lost"  # No node has it.
+    VOID = "void"  # It cannot arrive whole, and nothing of it has.
     UNREACHABLE = "unreachable"  # It should be tried again later.
 
 
@@ -103,8 +99,6 @@ class DeliveryRequest(NamedTuple):
     is_lasting: bool = False
     disks: Disks = ()  # Nothing is written at the mount points of those that are away.
     was_blocked: bool = False
-    # Another run of the task has written outside on this machine, and one could again.
-    may_rerun_here: bool = False
 
 
 class Route(NamedTuple):
@@ -139,8 +133,8 @@ class Deliveries:
         self._stale = StaleTemporaries(site.journal)
         self._threads: dict[str, DirectoryThread[DeliveryOutcome]] = {}  # by directory
         self._delivered: dict[str, int] = {}  # bytes, by job; the latest is last
-        # The latest result of `_rules`, after the digest of the index that it is for.
-        self._latest_rules: tuple[str, OutsideWrites | None] = ("", None)
+        # The latest result of `_scope`, after the digest of the index that it is for.
+        self._latest_scope: tuple[str, Scope | None] = ("", None)
 
     async def deliver(self, node: str, request: DeliveryRequest) -> DeliveryOutcome:
         """Deliver a result on this machine or on a ghost's."""
@@ -154,7 +148,7 @@ class Deliveries:
                 if small is None and node == self._node:  # A ghost may just be away.
                     continue
             outcome = await self.attempt(node, request, small)
-            if outcome.status is not DeliveryStatus.LOST or outcome.text:
+            if outcome.status is not DeliveryStatus.LOST:
                 return outcome
         return DeliveryOutcome(DeliveryStatus.LOST)
 
@@ -300,27 +294,28 @@ class Deliveries:
             top = _destination(request)
             with self._staging(request, purpose, hold) as staging:
                 source = source or self._manifest(request, staging, top)
-                manifest = _result_in(source, request)
-                hold.add(_disks_of(request, _paths_of(manifest, top)))
+                stored = _result_in(source, request)
+                paths = (located(top, path) for path in stored.as_one().entries)
+                hold.add(_disks_of(request, paths))
+                scope = self._scope(request, stored)
+                manifest = permitted(stored, top, scope, self._site.protected)
                 self._stale.remove_listed(request.directory, request.disks, staging)
-                if request.may_rerun_here and self._meets_direct_write(
-                    request, manifest
-                ):
-                    return DeliveryOutcome(DeliveryStatus.LOST, REPEATED_AT_HOME)
                 self._stale.remove_of_result(top, manifest, request.origin, staging)
                 placement = ResultPlacement(
-                    self._site, top, manifest, request.origin, request.overwrite
+                    self._site,
+                    top,
+                    manifest,
+                    request.origin,
+                    request.overwrite,
+                    scope.is_cache if scope else None,
                 )
                 staging.equal_inputs = route.equal_inputs
                 if route.is_moved:
                     staging.link = partial(single_copies.link_stored, self._contents)
-                with self._referring_to_files(request, manifest, placement):
-                    # If this fails, --mirror must keep the files that were moved there.
-                    if manifest.outside:
-                        yield from self._place_outside(
-                            request, manifest, placement, staging
-                        )
+                with self._referring_to_files(request, stored, placement):
                     yield from placement.steps(staging)
+        except RunIsVoid as void:
+            return DeliveryOutcome(DeliveryStatus.VOID, str(void))
         except ContentUnavailable as error:
             if error.changed and not request.overwrite:
                 text = RESULT_CHANGED.format(error.changed)
@@ -334,23 +329,6 @@ class Deliveries:
                 return DeliveryOutcome(DeliveryStatus.BLOCKED, REFUSED + problem)
             return DeliveryOutcome(DeliveryStatus.FAILED, problem)
         return _outcome_of(placement, request.origin, manifest, top)
-
-    def _meets_direct_write(self, request: DeliveryRequest, manifest: Manifest) -> bool:
-        """Return whether an outside path of a result has been written since the add.
-
-        Only the task's own line may replace such a file, since it could be anybody's.
-        """
-        origin = request.origin
-        placed = self._site.journal.of_run(origin.run + OUTSIDE)
-        for path, entry in manifest.outside.items():
-            full = _root(request) + path
-            status = status_of(full)
-            if os.path.lexists(partial_results.partial_path(full)):
-                return True
-            if entry.kind is Kind.FILE and path not in placed and status is not None:
-                if not entry.base or is_touched_since(status, origin.added_ns):
-                    return True
-        return False
 
     @contextmanager
     def _referring_to_files(
@@ -370,53 +348,21 @@ class Deliveries:
                 contents, digest, manifest, paths, request.directory
             )
 
-    def _place_outside(
-        self,
-        request: DeliveryRequest,
-        manifest: Manifest,
-        inside: ResultPlacement,
-        beside: Staging,
-    ) -> Steps[None]:
-        """Place the new files outside the directory, and add them to the report."""
-        origin = request.origin
-        root = _root(request)
-        is_entitled = origin.may_write_outside and not manifest.is_confined
-        rules = self._rules(request) if is_entitled else None
-        part = permitted_part(manifest, root, rules, self._site.protected)
-        origin = origin._replace(run=origin.run + OUTSIDE)
-        placement = ResultPlacement(
-            self._site, root, part, origin, overwrite=True, is_outside=True
-        )
-        with self._staging(request, "outside", beside.disks) as staging:
-            self._stale.remove_of_result(root, part, origin, staging)
-            staging.link = beside.link
-            staging.equal_inputs = beside.equal_inputs
-            try:
-                yield from placement.steps(staging)
-            finally:
-                inside.files.update(
-                    ("/" + p, file) for p, file in placement.files.items()
-                )
-        inside.notes[:0] = [*outside_notes(part), *placement.notes]
-        if origin.succeeded and not placement.problems:
-            earlier = partial_results.PartialResults(self._site.journal, beside.disks)
-            made = {root + p for p, e in part.entries.items() if e.kind is Kind.FILE}
-            inside.notes += earlier.on_delivered(origin.key, made, origin.maybe_partial)
-        inside.problems += placement.problems
-        inside.obstacle = placement.obstacle
-
-    def _rules(self, request: DeliveryRequest) -> OutsideWrites | None:
-        """Return where a job may write outside; None if no node has its index."""
-        digest, rules = self._latest_rules
+    def _scope(self, request: DeliveryRequest, manifest: Manifest) -> Scope | None:
+        """Return the job's scope, if a result has a part outside and may have one."""
+        is_entitled = request.origin.may_write_outside and not manifest.is_confined
+        if not (manifest.outside and is_entitled):
+            return None
+        digest, scope = self._latest_scope
         if digest == request.job_index:
-            return rules
+            return scope
         for copy in self._copies(request.holders, request.job_index):
             with suppress(OSError, ValueError):
                 data = b"".join(copy)
                 if digest_of(data) == request.job_index:
-                    rules = OutsideWrites(parse_index(data).as_mounted().scope)
-                    self._latest_rules = request.job_index, rules
-                    return rules
+                    scope = parse_index(data).as_mounted().scope
+                    self._latest_scope = request.job_index, scope
+                    return scope
         return None
 
     @contextmanager
@@ -480,11 +426,6 @@ def _result_in(source: Source, request: DeliveryRequest) -> Manifest:
     return manifest if request.overwrite else gathered(manifest)
 
 
-def _paths_of(manifest: Manifest, top: str) -> Iterator[str]:
-    yield from (f"{top}/{path}" for path in manifest.entries)
-    yield from ("/" + path for path in manifest.outside)
-
-
 def _disks_of(request: DeliveryRequest, paths: Iterable[str]) -> set[NotedDisk]:
     """Return the noted disks that some paths lead to."""
     found: set[NotedDisk] = set()
@@ -524,19 +465,14 @@ def _barred_removals(origin: Origin, paths: list[str]) -> list[str]:
 
 def _shortage(top: str, manifest: Manifest, placement: ResultPlacement) -> str:
     """Say by how much the rest of a result does not fit, if that can be told."""
-    rest = (
-        e.size for path, e in manifest.entries.items() if path not in placement.files
-    )
+    rest = [e for path, e in manifest.entries.items() if path not in placement.files]
     with suppress(OSError):
-        lacking = sum(rest) - free_bytes(top)
+        if any(entry.path.startswith("/") for entry in rest):
+            return ""
+        lacking = sum(entry.size for entry in rest) - free_bytes(top)
         if lacking > 0:
             return f" (the disk of {abridged(top)} lacks {format_size(lacking)})"
     return ""
-
-
-def _root(request: DeliveryRequest) -> str:
-    """Return the root directory of the caller, which may be a task in a view."""
-    return view_root(request.directory) + "/"
 
 
 def _destination(request: DeliveryRequest) -> str:

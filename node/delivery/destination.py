@@ -7,7 +7,7 @@ import stat
 from contextlib import suppress
 
 from leoronic.shared.file_status import Likeness, compare_path, stamp_of
-from leoronic.shared.tree import real_path
+from leoronic.shared.tree import real_path, view_root
 from node.contents import sqlite_files
 from node.contents.content_store import ContentStore
 from node.contents.disk_presence import UNCONNECTED
@@ -72,6 +72,11 @@ class DeliverySite:
         if self.is_unhashed_base(base, path, status):
             return True
         return not is_in_place(base) and version_as_sent(path, status, base) == base
+
+
+def located(top: str, path: str) -> str:
+    """Return where a path of a result for `top` is. Its caller may be in a view."""
+    return view_root(top) + path if path.startswith("/") else os.path.join(top, path)
 
 
 def has_log(path: str, status: os.stat_result) -> bool:

@@ -29,7 +29,7 @@ class Directories:
 
     def __init__(self, arrival: Arrival) -> None:
         self._arrival = arrival
-        self._found = {"": arrival.top}  # where each is, without links
+        self._found = {"": arrival.top, "/": arrival.at("/")}  # without links
         self._linked: set[str] = set()  # a link at home leads to these
         self._modes: dict[str, int] = {}  # to be set once they are filled
         self._created: set[str] = set()
@@ -52,9 +52,13 @@ class Directories:
         if entry.path in self._created and not entry.is_fresh:
             set_time(self._found[entry.path], entry.time_ns)
 
+    def created(self) -> list[str]:
+        """Return where the directories are that did not exist, the deepest first."""
+        return sorted(filter(None, map(self._found.get, self._created)), reverse=True)
+
     def _open(self, path: str) -> str:
         arrival = self._arrival
-        parent, _, name = path.rpartition("/")
+        parent, name = os.path.split(path)
         implied = Entry(path, Kind.DIRECTORY, 0o755 & ~arrival.origin.umask)
         entry = arrival.manifest.entries.get(path, implied)
         full = os.path.join(self._found[parent], name)
@@ -66,7 +70,7 @@ class Directories:
             self._linked.add(path)
         if path in self._created:
             self._set_mode(entry, real, arrival.new_mode(entry, real))
-        elif entry is not implied and arrival.overwrite and not arrival.is_outside:
+        elif entry is not implied and arrival.overwrite:
             self._change_mode(entry, real)
         if entry is not implied:
             arrival.note_placed(real)
@@ -75,8 +79,7 @@ class Directories:
     def _is_usable(self, entry: Entry, full: str) -> bool:
         """Return whether a name is, or leads to, the directory that the task meant."""
         replaces_link = is_link_version(entry.base) or entry.is_recreated
-        avoids_link = replaces_link or self._arrival.is_outside
-        if not os.path.isdir(full) or (avoids_link and os.path.islink(full)):
+        if not os.path.isdir(full) or (replaces_link and os.path.islink(full)):
             return False
         may_touch = self._arrival.may_touch
         return may_touch(full) and may_touch(real_path(full))
@@ -114,8 +117,7 @@ class Directories:
         is_meant = entry.base != DIRECTORY_VERSION or entry.is_recreated
         if not (entry.base and is_meant and self._arrival.is_replaceable(full, status)):
             return False
-        is_as_given = self._arrival.site.is_as_given(entry.base, full, status)
-        return is_as_given and self._arrival.may_displace(full, status)
+        return self._arrival.site.is_as_given(entry.base, full, status)
 
     def _other_name(self, entry: Entry, full: str) -> str:
         """Return a free name, or the one that the job's other results have taken."""
@@ -132,7 +134,10 @@ class Directories:
     def _report(self, action: Action, entry: Entry, full: str, other: str = "") -> None:
         note = self._arrival.describe(action, entry, other or full)
         self._arrival.record(entry, full, note)
-        self._arrival.note(note)
+        if action is Action.BACK_UP:
+            self._arrival.note(note)
+        else:
+            self._arrival.note_departure(note)
 
     def _change_mode(self, entry: Entry, real: str) -> None:
         present = os.stat(real).st_mode & 0o777

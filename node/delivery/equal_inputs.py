@@ -10,15 +10,17 @@ Everything here may block, so it runs in a thread.
 from __future__ import annotations
 
 import os
+import re
 import stat
 from contextlib import suppress
 
 from leoronic.shared.tree import real_path
 from node.contents.manifest import Entry, Kind, Manifest
 from node.delivery.conflicts import Origin
-from node.delivery.copied_inputs import COPIES
-from node.delivery.destination import has_entry, has_log
+from node.delivery.destination import has_entry, has_log, located
 from node.delivery.staging import EqualInput
+
+COPIES = re.compile(r"(?<![\w.-])(?:cp|cat|dd|install|rsync)\s")
 
 
 def find_equal_inputs(
@@ -28,8 +30,8 @@ def find_equal_inputs(
     if origin.is_untrusted or manifest.is_confined:
         return {}
     top = real_path(top)
-    entries = [*manifest.entries.values(), *manifest.outside.values()]
-    removed = (f"{top}/{e.path}" for e in entries if e.kind is Kind.REMOVED)
+    entries = manifest.as_one().entries.values()
+    removed = (located(top, e.path) for e in entries if e.kind is Kind.REMOVED)
     by_size: dict[int, list[EqualInput]] = {}
     for path in dict.fromkeys([*removed, *origin.named]):
         with suppress(OSError):

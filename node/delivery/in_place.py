@@ -4,7 +4,6 @@
 - A result that only extends an open file is appended, which destroys nothing.
 - Any other is written over the file. A *rewrite mark* beside it says meanwhile that the
   file may be a mixture, so that a delivery repeated after a crash still replaces it.
-  same.
 
 After a crash, the repeated delivery keeps the mixture as NAME.~1~; after an interrupted
 append, the whole result becomes NAME.1. So does a result that is a link or would
@@ -58,8 +57,8 @@ def reaches_hard_links(
 ) -> bool:
     """Return whether a file has other names, which are to change with it."""
     is_shared = stat.S_ISREG(status.st_mode) and status.st_nlink > 1
-    is_confined = arrival.origin.is_untrusted or arrival.is_outside
-    return is_shared and staged.entry.inode is InodeFate.SAME and not is_confined
+    is_written_into = staged.entry.inode is InodeFate.SAME
+    return is_shared and is_written_into and not arrival.origin.is_untrusted
 
 
 class InPlace:

@@ -3,12 +3,13 @@
 It lets a later result replace an earlier one without a backup, tells tasks' results
 apart from the user's edits, and makes an interrupted delivery safe to repeat.
 
-It also has the status of each result outside its task's directory, including those that
-a run on this machine has written directly. Only these may be replaced there.
+It also has the status of the results that direct runs have made, and says which tasks
+have appended to which files (appends.py).
 
 A row is believed only while the file still has the row's version. Losing the journal
 destroys nothing: more files count as the user's, and those are never overwritten
-without a backup. For that reason its errors are not passed on, and it is not synced.
+without a backup. For that reason its errors are not passed on, and it is not synced,
+except for appends.
 """
 
 from __future__ import annotations
@@ -22,10 +23,11 @@ from enum import Enum
 from typing import Callable, Sequence, TypeVar, cast
 
 from leoronic.shared import file_status
+from node.disk import no_space, sync
 from records.compat import NamedTuple
 
 JOURNAL_NAME = "delivered.db"
-OUTSIDE = " outside"  # ends the name of a run in the rows for such results
+APPENDED = "appended"  # the version in the row of an append, which no file has
 ROWS_MAX = 200_000  # about 60 MB; the oldest are forgotten
 PRUNE_EVERY = 1000  # rows
 
@@ -41,9 +43,9 @@ SETUP = """
     CREATE TABLE IF NOT EXISTS outside (
         number INTEGER PRIMARY KEY, path BLOB UNIQUE,
         size, modified_ns, changed_ns, inode);
-    CREATE TABLE IF NOT EXISTS starts (number INTEGER PRIMARY KEY, task UNIQUE, text);
-    CREATE TABLE IF NOT EXISTS partials (
-        number INTEGER PRIMARY KEY, path BLOB UNIQUE, version);
+    CREATE TABLE IF NOT EXISTS appends (number INTEGER PRIMARY KEY, name UNIQUE);
+    DROP TABLE IF EXISTS starts;
+    DROP TABLE IF EXISTS partials;
     CREATE TABLE IF NOT EXISTS withheld (root BLOB, task, UNIQUE (root, task));
     CREATE TABLE IF NOT EXISTS staging (
         directory BLOB, prefix, folder BLOB, process,
@@ -92,7 +94,6 @@ class Journal:
         self._added = 0
         self._process = os.urandom(8)
         self._abandonments = 0
-        self._partials: dict[str, str] = {}  # A full disk is often why they are noted.
         self._tidy = "", 0  # a directory without abandoned rows, and that count then
 
     def at(self, path: str) -> Delivered | None:
@@ -119,72 +120,50 @@ class Journal:
 
     def _prune(self) -> None:
         if self._added % PRUNE_EVERY == 0:
-            for table in "delivered", "outside", "starts", "partials":
+            for table in "delivered", "outside", "appends":
                 self._query(PRUNE.format(table), [ROWS_MAX], tuple)
         self._added += 1
 
-    def note_outside_result(
-        self, path: str, status: os.stat_result, is_delivered: bool
-    ) -> None:
-        """Record the status of a file that a task has left outside its directory."""
+    def note_outside_result(self, path: str, status: os.stat_result) -> None:
+        """Record the status of a file that a task has left without a delivery."""
         name = os.fsencode(path)
-        if not is_delivered:
-            self._query("DELETE FROM delivered WHERE path = ?", [name], tuple)
+        self._query("DELETE FROM delivered WHERE path = ?", [name], tuple)
         values = [name, *file_status.stamp_of(status).reduced()]
         self._query("REPLACE INTO outside VALUES (NULL, ?, ?, ?, ?, ?)", values, tuple)
         self._prune()
 
     def is_outside_result(self, path: str) -> bool:
-        """Return whether a file seems to be as a task has left it there.
-
-        This reads no contents. If `at` has a row, its version has the last word.
-        """
+        """Return whether a file seems to be as a task has left it. Reads no bytes."""
         try:
             status = os.lstat(path)
         except OSError:
             return False
+        delivered = self.at(path)
+        if delivered is not None:
+            has_size = stat.S_ISREG(status.st_mode) and status.st_size == delivered.size
+            is_written = file_status.is_written_since(status, delivered.time_ns)
+            return has_size and not is_written
         query = "SELECT * FROM outside WHERE path = ?"
-        for row in self._query(query, [os.fsencode(path)], tuple):
-            stamp = file_status.Stamp._make(row[2:])
-            if not file_status.has_size_and_time(status, stamp.size, stamp.modified_ns):
-                return False
-            return file_status.may_skip(stamp, status) or self.at(path) is not None
-        old = self.at(path)  # Version 1.5 has noted no status.
-        if old is None or not old.run.endswith(OUTSIDE):
-            return False
-        has_size = stat.S_ISREG(status.st_mode) and status.st_size == old.size
-        return has_size and not file_status.is_written_since(status, old.time_ns)
+        rows = self._query(query, [os.fsencode(path)], tuple)
+        stamps = (file_status.Stamp._make(row[2:]) for row in rows)
+        return any(file_status.may_skip(stamp, status) for stamp in stamps)
 
     def was_outside_result(self, path: str) -> bool:
         """Return whether a task has once left a file at such a path."""
         query = "SELECT number FROM outside WHERE path = ?"
-        return bool(self._query(query, [os.fsencode(path)], tuple))
+        return bool(self._query(query, [os.fsencode(path)], tuple) or self.at(path))
 
-    def start_of(self, task: str) -> str:
-        """Return what `note_start` has recorded for a task, or ''."""
-        query = "SELECT text FROM starts WHERE task = ?"
-        return "".join(self._query(query, [task], lambda row: str(row[0])))
+    def has_appended(self, name: str) -> bool:
+        """Return whether `note_appended` has recorded a name."""
+        return bool(self._query("SELECT 1 FROM appends WHERE name = ?", [name], tuple))
 
-    def note_start(self, task: str, text: str) -> None:
-        """Record how a task has found its targets; '' forgets that."""
-        if text:
-            self._query("REPLACE INTO starts VALUES (NULL, ?, ?)", [task, text], tuple)
-        else:
-            self._query("DELETE FROM starts WHERE task = ?", [task], tuple)
-
-    def note_partial(self, path: str, version: str) -> None:
-        """Record that a partial result has been set aside under this path."""
-        self._partials[path] = version
-        values = [os.fsencode(path), version]
-        self._query("REPLACE INTO partials VALUES (NULL, ?, ?)", values, tuple)
-
-    def take_partial(self, path: str) -> str:
-        """Return the version that `note_partial` has recorded, or '', and forget it."""
-        name = [os.fsencode(path)]
-        query = "SELECT version FROM partials WHERE path = ?"
-        stored = self._query(query, name, lambda row: str(row[0]))
-        self._query("DELETE FROM partials WHERE path = ?", name, tuple)
-        return self._partials.pop(path, "".join(stored))
+    def note_appended(self, name: str) -> None:
+        """Record that an append is complete, and sync that. Raises OSError."""
+        self._query("REPLACE INTO appends VALUES (NULL, ?)", [name], tuple)
+        if not self.has_appended(name):
+            raise no_space()
+        with suppress(FileNotFoundError):  # A closed database has no log.
+            sync(self._path + "-wal")
 
     def withheld_from(self, root: str) -> set[str]:
         """Return the tasks whose changes to a repository have not arrived."""

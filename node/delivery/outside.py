@@ -1,8 +1,7 @@
 """The part of a result that lies outside the task's directory. May block.
 
-The job's own record decides what it may touch: only a run in a full view has such a
-part, and only where the job's scope lets it create files. It never leads through a
-link, and replaces only unchanged results of earlier tasks (arrival.py).
+The job's own record decides what it may touch: only a run in a view has such a part,
+and only where the job's scope lets changes be delivered. It never leads through a link.
 """
 
 from __future__ import annotations
@@ -12,42 +11,49 @@ from itertools import chain, count
 
 from leoronic.shared.tree import real_path
 from node.contents.delivery_notes import WROTE_OUTSIDE, abridged, listed
-from node.contents.manifest import Entry, Kind, Manifest, parents
+from node.contents.manifest import Entry, Kind, Manifest
 from node.contents.protected import Protected
+from node.delivery.destination import located
 from node.legacy.format4 import OUTSIDE_FOLDER
-from node.view.writes.outside_writes import OutsideWrites
+from node.view.directory_index import Scope
 
 
-def permitted_part(
-    manifest: Manifest, root: str, rules: OutsideWrites | None, protected: Protected
+def permitted(
+    manifest: Manifest, top: str, scope: Scope | None, protected: Protected
 ) -> Manifest:
-    """Return the result for `root`, which ends in /. Its problems name the rest."""
+    """Return a result as one list, without what it may not change, which is a problem.
+
+    Without a scope, that is everything outside the directory `top`.
+    """
+    if not manifest.outside:
+        return manifest
     entries = {}
+    outside = []
     refused = []
-    for path, entry in manifest.outside.items():
-        full = root + path
-        if entry.kind is Kind.DIRECTORY and os.path.isdir(full):
-            continue
+    for path, entry in manifest.as_one().entries.items():
+        full = located(top, path)
         parent = os.path.dirname(full)
-        if (
-            rules is not None
-            and rules.may_create("/" + path)
+        if not path.startswith("/"):
+            entries[path] = entry
+        elif (
+            scope is not None
+            and scope.may_deliver(path)
             and real_path(parent) == parent
             and not protected.is_own(full)
         ):
             entries[path] = entry
-        else:
+            outside.append(entry)
+        elif not (entry.kind is Kind.DIRECTORY and os.path.isdir(full)):
             refused.append(entry)
-    above = {parent for path in entries for parent in parents(path)}
-    refused = [entry for entry in refused if entry.path not in above]  # as __pycache__
     problems = [f"this job may not write to {_shown(refused)}"] if refused else []
-    return manifest.outside_part()._replace(entries=entries, problems=problems)
-
-
-def outside_notes(part: Manifest) -> list[str]:
-    """Return the note that lists the files of a result for /, if it has any."""
-    written = [e for e in part.entries.values() if e.kind is not Kind.REMOVED]
-    return [WROTE_OUTSIDE + _shown(written)] if written else []
+    written = [entry for entry in outside if entry.kind is not Kind.REMOVED]
+    notes = [WROTE_OUTSIDE + _shown(written)] if written else []
+    return manifest._replace(
+        entries=entries,
+        outside={},
+        notes=[*notes, *manifest.notes],
+        problems=[*manifest.problems, *problems],
+    )
 
 
 def gathered(manifest: Manifest) -> Manifest:
@@ -67,4 +73,4 @@ def gathered(manifest: Manifest) -> Manifest:
 
 def _shown(entries: list[Entry]) -> str:
     files = [entry for entry in entries if entry.kind is not Kind.DIRECTORY]
-    return listed([abridged("/" + entry.path) for entry in files or entries])
+    return listed([abridged(entry.path) for entry in files or entries])

@@ -2,11 +2,13 @@
 
 1. Create the directories (directories.py), and write every file under a temporary name.
 2. Sync those files, so that a power cut leaves none empty under its real name.
-3. Change each repository as a whole, or not at all (repository_change.py).
-4. For each other file, decide (conflicts.py), write the journal, then rename. A file
-   that is in use or has hard links may be written into instead (in_place.py).
-5. Carry out or report the removals (removals.py).
-6. Sync the directories. Only then does the result count as delivered.
+3. If the result cannot arrive whole and a direct run may replace it, stop here.
+4. Change each repository as a whole, or not at all (repository_change.py).
+5. For each other file, decide (conflicts.py), write the journal, then rename or append
+   (appends.py). A file that is in use or has hard links may be written into instead
+   (in_place.py).
+6. Sync the directories, and only then carry out or report the removals (removals.py).
+7. Sync again. Only then does the result count as delivered.
 
 A renamed file is under its name whole or not at all. After a crash at any point,
 placing the result again completes it without duplicating such a file. A
@@ -22,10 +24,10 @@ from __future__ import annotations
 import os
 import stat
 import time
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import chain, takewhile
-from typing import Iterator, Sequence
+from typing import Callable, Iterator, Sequence
 
 from leoronic.shared.file_status import is_touched_since, signature
 from leoronic.shared.tree import real_path
@@ -40,14 +42,23 @@ from node.contents.manifest import (
     Kind,
     Manifest,
     Reach,
+    Writing,
     is_link_version,
     local_times,
 )
 from node.contents.protected import BOOKKEEPING
 from node.contents.spelling import BACKUP, OTHER, numbered
+from node.delivery import appends
 from node.delivery.arrival import Arrival
-from node.delivery.conflicts import Action, Occupant, Origin, decide
-from node.delivery.copied_inputs import is_copied_input
+from node.delivery.conflicts import (
+    FOR_A_DIRECT_RUN,
+    Action,
+    Occupant,
+    Origin,
+    RunIsVoid,
+    decide,
+    is_own_leftover,
+)
 from node.delivery.destination import (
     DeliverySite,
     has_entry,
@@ -78,7 +89,6 @@ SKEW_NS = 3 * 10**9  # A file's time that is further off comes from another cloc
 LOOKS_MAX = 3  # how often a file is examined if it changes meanwhile
 REPLACING = (Action.REPLACE, Action.BACK_UP)
 CHANGING = (*REPLACING, Action.REFRESH)
-CONFLICTS = (Action.YIELD_TO_USER, Action.YIELD_TO_TASK)
 REFUSED_LINKS = "{} stayed behind: " + LINKS_RULE
 UNLINKED = "the other hard links of {} keep the old contents"
 RESERVED = "later tasks do not see {}: Leoronic uses such names for its own files"
@@ -102,12 +112,11 @@ class ResultPlacement:
         manifest: Manifest,
         origin: Origin,
         overwrite: bool,
-        is_outside: bool = False,
+        is_cache: Callable[[str], bool] | None = None,
     ) -> None:
         manifest = manifest if overwrite else set_apart(manifest, top)
-        self._arrival = arrival = Arrival(
-            site, top, manifest, origin, overwrite, is_outside
-        )
+        self._arrival = arrival = Arrival(site, top, manifest, origin, overwrite)
+        arrival.is_cache = is_cache or arrival.is_cache
         self.notes = arrival.notes
         self.problems = arrival.problems
         self.not_removed: list[str] = []
@@ -116,6 +125,7 @@ class ResultPlacement:
         self._directories = Directories(arrival)
         self._removals = Removals(arrival)
         self._moved: list[StagedEntry] = []  # not written, since inputs can be renamed
+        self._choices: dict[str, tuple[object, Choice]] = {}  # see `_check`
         self._times: dict[str, int] = {}
         self._now_ns = time.time_ns()  # by the destination's clock once we have written
         self._skew_ns: int | None = None  # of a file server's clock against ours
@@ -131,8 +141,8 @@ class ResultPlacement:
     def steps(self, staging: Staging) -> Steps[None]:
         """Place the result. Each yield gives paths that the caller must sync.
 
-        If it raises ContentUnavailable, no file has been replaced. It may also raise
-        DiskAway.
+        If it raises ContentUnavailable or RunIsVoid, no file has been changed. It may
+        also raise DiskAway.
         """
         arrival = self._arrival
         manifest = self._arrival.manifest
@@ -152,6 +162,27 @@ class ResultPlacement:
         changes = [each for each in changes if self._stage_repository(each, staging)]
         yield staging.files()
         self._times = self._local_times()
+        if arrival.may_be_void and not self.problems:
+            self._check(staged, entries, changes, staging)
+        entries += self._commit_all(staged, changes, staging)
+        if any(entry.kind is Kind.REMOVED for entry in entries):
+            yield set(arrival.changed_folders)
+        for each in () if self.obstacle else self._moved:
+            with self._noting_problems(each.entry):
+                self._move(each, staging)
+        self._finish(entries)
+        self._note_lists(entries)
+        yield arrival.changed_folders
+
+    def _commit_all(
+        self,
+        staged: Sequence[StagedEntry],
+        changes: Sequence[RepositoryChange],
+        staging: Staging,
+    ) -> list[Entry]:
+        """Place what is staged. Return the repositories' entries for `_finish`."""
+        arrival = self._arrival
+        entries = []
         # Repositories come first. If one is left as it is, files that the task has
         # stashed in it are not there, so replacing them needs backups.
         for change in () if self.obstacle else changes:
@@ -162,13 +193,52 @@ class ResultPlacement:
                 continue
             with self._noting_problems(each.entry):
                 with arrival.site.locked(each.destination):
-                    self._commit(each, staging)
-        for each in () if self.obstacle else self._moved:
-            with self._noting_problems(each.entry):
-                self._move(each, staging)
-        self._finish(entries)
-        self._note_lists(entries)
-        yield arrival.changed_folders
+                    if self._is_append(each):
+                        appends.append(arrival, each, staging)
+                    else:
+                        self._commit(each, staging)
+        return entries
+
+    def _check(
+        self,
+        staged: Sequence[StagedEntry],
+        entries: Sequence[Entry],
+        changes: Sequence[RepositoryChange],
+        staging: Staging,
+    ) -> None:
+        """Raise RunIsVoid, and leave nothing behind, unless all can be delivered."""
+        try:
+            with suppress(OSError, RecursionError):  # Placing it will report that.
+                for each in staged:
+                    self._check_file(each)
+                for entry in entries:
+                    if entry.kind is Kind.REMOVED:
+                        self._removals.check(entry)
+                for change in changes:
+                    change.check()
+        except RunIsVoid:
+            self._arrival.disks.try_out()  # An unreadable file looks like another.
+            staging.remove_all()
+            for folder in self._directories.created():
+                with suppress(OSError):  # Another result has been put there.
+                    os.rmdir(folder)
+            raise
+
+    def _check_file(self, staged: StagedEntry) -> None:
+        arrival = self._arrival
+        entry = staged.entry
+        if self._is_append(staged):
+            return
+        state = sqlite_files.state(staged.destination)
+        action, status, writers = choice = self._choose(staged)
+        self._choices[entry.path] = state, choice  # Choosing again would hash again.
+        for writer in writers:
+            raise arrival.void_for(Action.YIELD_TO_WRITER, entry, writer.who)
+        if action in FOR_A_DIRECT_RUN:
+            raise arrival.void_for(action, entry)
+        if action in REPLACING and status is not None and status.st_nlink > 1:
+            if entry.base and entry.digest and entry.inode is InodeFate.UNKNOWN:
+                raise RunIsVoid(f"it changes {arrival.shown(entry.path)}, a hard link")
 
     @property
     def _added_ns(self) -> int:
@@ -203,6 +273,7 @@ class ResultPlacement:
             return -entry.path.count("/"), bool(sqlite_files.database_of(entry.path))
 
         removals = self._removals
+        removals.begin()
         for entry in sorted(entries, key=order):
             with self._noting_problems(entry):
                 if entry.kind is Kind.REMOVED and self._arrival.overwrite:
@@ -247,7 +318,7 @@ class ResultPlacement:
         """Stage a repository's files in one folder; return whether to commit them."""
         if change.is_trivial or change.is_removal:
             return change.is_removal
-        parent, _, name = change.root.rpartition("/")
+        parent, name = os.path.split(change.root)
         try:
             folder = self._directories.open(parent)
             change.full = os.path.join(folder, name)
@@ -300,7 +371,7 @@ class ResultPlacement:
         full = staged.destination
         status = status_of(full)
         if status is not None and is_there:
-            if stat.S_ISREG(status.st_mode) and arrival.may_displace(full, status):
+            if stat.S_ISREG(status.st_mode):
                 arrival.change_mode(staged, status)
             arrival.note_placed(full)
         elif status is not None and any(
@@ -319,7 +390,7 @@ class ResultPlacement:
     def _stage(self, entry: Entry, staging: Staging) -> list[StagedEntry]:
         """Write an entry under its temporary name, unless it was placed before."""
         arrival = self._arrival
-        parent, _, name = entry.path.rpartition("/")
+        parent, name = os.path.split(entry.path)
         destination = os.path.join(self._directories.open(parent), name)
         if entry.kind is Kind.LINK and not self._may_link(destination, entry.target):
             self._refused_links.append(entry.path)
@@ -334,25 +405,59 @@ class ResultPlacement:
         temporary = staging.path(
             os.path.dirname(destination), self._numbers[entry.path]
         )
-        earlier = arrival.earlier.get(entry.path)
-        if earlier is not None and has_entry(earlier.path, entry):
-            discard(temporary)
-            clean_up(temporary)
-            arrival.expect(entry, earlier.path)
-            arrival.note_placed(earlier.path)
-            arrival.note(earlier.note)
-            return []
-        if self._may_be_there(entry, destination) and has_entry(destination, entry):
-            arrival.record(entry, destination, "")
-            arrival.note_placed(destination)
-            return []
         staged = StagedEntry(entry, temporary, destination, is_behind_link)
+        if self._is_append(staged):
+            if appends.is_done(arrival, staged):
+                return []
+            self._write(entry, temporary, staging)
+            return [staged]
+        if self._was_placed(staged):
+            return []
         source = staging.equal_inputs.get(entry.digest)
         if source and self._is_move(source, staged):
             self._moved.append(staged)
             return []
         self._write(entry, temporary, staging)
         return [staged]
+
+    def _was_placed(self, staged: StagedEntry) -> bool:
+        """Return whether an earlier attempt has placed an entry, and note that."""
+        arrival = self._arrival
+        entry, temporary, destination, _ = staged
+        earlier = arrival.earlier.get(entry.path)
+        if earlier is not None and has_entry(earlier.path, entry):
+            discard(temporary)
+            clean_up(temporary)
+            arrival.expect(entry, earlier.path)
+            arrival.note_placed(earlier.path)
+            if earlier.path == destination:
+                arrival.note(earlier.note)
+            elif earlier.note:
+                arrival.note_departure(earlier.note)
+            return True
+        if self._may_be_there(entry, destination) and has_entry(destination, entry):
+            arrival.record(entry, destination, "")
+            arrival.note_placed(destination)
+            return True
+        return False
+
+    def _is_append(self, staged: StagedEntry) -> bool:
+        """Return whether an entry's addition goes to the end of its destination."""
+        arrival = self._arrival
+        if staged.entry.writing is not Writing.APPEND or not arrival.overwrite:
+            return False
+        full = staged.destination
+        status = status_of(full)
+        if arrival.origin.only_creates or not arrival.may_touch(full):
+            return False
+        if staged.is_behind_link and staged.entry.reach is Reach.UNLIKELY:
+            return False
+        if status is None:
+            return True
+        row = None if staged.entry.base else arrival.site.journal.at(full)
+        if is_own_leftover(row, arrival.origin) and arrival.delivery_at(full, status):
+            return False  # It takes the place of what its failed try has left.
+        return stat.S_ISREG(status.st_mode) and arrival.is_replaceable(full, status)
 
     def _is_move(self, source: EqualInput, staged: StagedEntry) -> bool:
         entry = staged.entry
@@ -410,8 +515,7 @@ class ResultPlacement:
         is_new_file = entry.is_recreated or is_link_version(entry.base)
         if entry.kind is not Kind.FILE or is_new_file or not self._arrival.overwrite:
             return False
-        is_link = os.path.islink(full) and os.path.isfile(full)
-        return is_link and not self._arrival.is_outside
+        return os.path.islink(full) and os.path.isfile(full)
 
     # --- deciding ---------------------------------------------------------------------
 
@@ -419,6 +523,10 @@ class ResultPlacement:
         arrival = self._arrival
         entry = staged.entry
         full = staged.destination
+        state, known = self._choices.pop(entry.path, (None, None))
+        if known and known.action in CHANGING and state == sqlite_files.state(full):
+            if arrival.is_trusted and not arrival.placed.find(full):
+                return known
         status = status_of(full)
         if status is not None and not arrival.overwrite:
             others = takewhile(os.path.lexists, numbered(full, OTHER))
@@ -431,15 +539,11 @@ class ResultPlacement:
         if is_companion and not arrival.placed.find(database):
             # Another database's log would damage it.
             return Choice(Action.YIELD, status)
-        if arrival.is_outside and self._stray_logs(staged):
-            return Choice(Action.YIELD, status)
         for _ in range(LOOKS_MAX):
             if status is None:
                 return Choice(Action.REPLACE, None)
             before = sqlite_files.state(full)
             action = self._decide(staged, status)
-            if action in CHANGING and not arrival.may_displace(full, status):
-                action = Action.SKIP if has_entry(full, entry) else Action.YIELD
             writers = arrival.writers(full, status) if action in REPLACING else []
             # Hashing takes time, in which the user may save.
             if before[0] == signature(status) and sqlite_files.state(full) == before:
@@ -463,9 +567,6 @@ class ResultPlacement:
         if is_base:
             entry = entry._replace(base=occupant.version)
         action = decide(entry, occupant, arrival.origin, arrival.is_trusted)
-        if action in CONFLICTS and occupant.version == entry.version:
-            if is_copied_input(arrival, staged, self._added_ns):
-                return Action.SKIP
         if action is Action.YIELD_TO_USER and was_interrupted(staged.temporary):
             return Action.BACK_UP  # The change is our own, but perhaps not all of it.
         replaces_link = stat.S_ISLNK(status.st_mode) and entry.kind is Kind.FILE
@@ -487,9 +588,10 @@ class ResultPlacement:
         else:
             version = version_as_sent(full, status, entry.base) if may_match else ""
         is_recent = is_touched_since(status, self._added_ns)
+        occupant = Occupant(version, is_recent, delivered, staged.is_behind_link)
         if delivered is not None and delivered.version != version:
-            return Occupant(version, is_recent, None, staged.is_behind_link, delivered)
-        return Occupant(version, is_recent, delivered, staged.is_behind_link)
+            occupant = occupant._replace(delivered=None, edited=delivered)
+        return occupant._replace(is_cache=self._arrival.is_cache(entry.path))
 
     # --- acting -----------------------------------------------------------------------
 
@@ -609,7 +711,7 @@ class ResultPlacement:
         arrival.record(entry, other, note)
         rename_to_free_name(staged.temporary, other)
         arrival.note_placed(other)
-        arrival.note(note)
+        arrival.note_departure(note)
 
     def _refresh(self, staged: StagedEntry, status: os.stat_result) -> None:
         """Set the mode and time of a file that already has the right contents."""

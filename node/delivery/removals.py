@@ -1,15 +1,16 @@
 """Carrying out, or reporting, what a task removed. This follows the placing of files.
 
-With --mirror, a name is removed at home only if all of this holds:
+Unless files are to be kept, a name is removed at home if all of this holds:
 
-1. The task succeeded, and its whole result has been placed.
+1. The task succeeded, and the rest of its result has been placed and synced.
 2. The name still has the version that the task was given.
 3. It does not hold a part of the result, under another spelling or through a link.
 4. No link leads to it, or the line names it through that link. If the task removed the
    link's stand-in, only the link goes.
 5. No process has it open for writing.
 
-If the task has only moved the file, it is renamed instead of being copied and removed.
+If one of the last four fails, a direct run does better, unless the user has changed the
+file. A file that the task has only moved is renamed, instead of copied and removed.
 
 Everything here may block, so it runs in a thread.
 """
@@ -27,6 +28,7 @@ from node.contents.filesystem import status_of
 from node.contents.manifest import Entry, Kind, Reach, parents
 from node.contents.spelling import respell
 from node.delivery.arrival import Arrival
+from node.delivery.conflicts import Action, RunIsVoid, is_from_rival
 from node.delivery.destination import link_to_free_name
 from node.delivery.staging import EqualInput
 from node.disk import discard
@@ -38,41 +40,74 @@ class Removals:
     def __init__(self, arrival: Arrival) -> None:
         self._arrival = arrival
         self._staying: set[str] = set()
+        self._is_trusted = False
+
+    def begin(self) -> None:
+        """Learn that all files have been placed. One that stays stops no other."""
+        self._is_trusted = self._arrival.is_trusted
 
     def not_mirrored(self) -> list[str]:
-        """Return the outermost paths that stay because --mirror was not given."""
+        """Return the outermost paths that stay because files are to be kept."""
         staying = self._staying
         return sorted(path for path in staying if staying.isdisjoint(parents(path)))
+
+    def check(self, entry: Entry) -> None:
+        """Before anything is placed: raise RunIsVoid if a direct run does better."""
+        arrival = self._arrival
+        full, status = self._find(entry)
+        if status is None or not (arrival.origin.mirror and arrival.is_trusted):
+            return
+        if full != arrival.at(entry.path) and entry.reach is not Reach.NAMED:
+            raise arrival.void_for(Action.YIELD_AT_LINK, entry)
+        for writer in arrival.writers(full, status):
+            raise arrival.void_for(Action.YIELD_TO_WRITER, entry, writer.who)
+        row = arrival.site.journal.at(full)
+        if row is not None and is_from_rival(row, arrival.origin):
+            if not arrival.site.is_as_given(entry.base, full, status):
+                raise arrival.void_for(Action.YIELD_TO_UPDATE, entry)
+        if stat.S_ISREG(status.st_mode) and status.st_nlink > 1:
+            # A result that looks like it may be a copy, or the very file.
+            results = arrival.manifest.entries.values()
+            look = status.st_size, status.st_mtime_ns
+            if any((e.size, e.time_ns) == look for e in results if e.kind is Kind.FILE):
+                raise RunIsVoid(f"it moves {arrival.shown(entry.path)}, a hard link")
+
+    def _find(self, entry: Entry) -> tuple[str, os.stat_result | None]:
+        """Return where a name is, and its status if it is ours to remove."""
+        parent, name = os.path.split(self._arrival.at(entry.path))
+        full = os.path.join(real_path(parent), name)
+        # Only SQLite may take a log away from its database.
+        is_log = sqlite_files.is_database(sqlite_files.database_of(full))
+        if is_log or any(map(self._hides_contents, parents(entry.path))):
+            return full, None
+        return full, status_of(full)
 
     def remove(self, entry: Entry) -> None:
         """Deal with one removal; those below it come first. Raises OSError."""
         arrival = self._arrival
-        if any(map(self._hides_contents, parents(entry.path))):
+        full, status = self._find(entry)
+        if status is None:
             return
-        named = os.path.join(arrival.top, entry.path)
-        parent, name = os.path.split(named)
-        full = os.path.join(real_path(parent), name)
+        if not arrival.origin.mirror:
+            self._staying.add(entry.path)
+            return
         with arrival.site.locked(full):
-            status = status_of(full)
-            if status is None or sqlite_files.is_database(
-                sqlite_files.database_of(full)
-            ):
-                return  # Only SQLite may take a log away from its database.
-            if not (arrival.origin.mirror or arrival.is_outside):
-                self._staying.add(entry.path)
-                return
-            why = self._objection(entry, full, is_behind_link=full != named)
-            why = why or self._carry_out(entry, full, status)
-            if why:
-                arrival.note(f"{arrival.shown(entry.path)} was not removed here: {why}")
-            else:
-                arrival.changed_folders.add(os.path.dirname(full))
+            why = self._objection(entry, full, full != arrival.at(entry.path))
+            why = why or self._carry_out(entry, full)
+        note = f"{arrival.shown(entry.path)} was not removed here: {why}"
+        if not why:
+            arrival.changed_folders.add(os.path.dirname(full))
+        elif self._is_trusted:
+            arrival.note_departure(note)
+        else:
+            arrival.note(note)
 
     def may_rename(self, source: EqualInput, result: Entry) -> bool:
         """Return whether a removed input, as it is, could become a new result."""
         arrival = self._arrival
         full = source.path
-        entry = arrival.manifest.entries.get(os.path.relpath(full, arrival.top))
+        entries = arrival.manifest.entries
+        entry = entries.get(os.path.relpath(full, arrival.top)) or entries.get(full)
         if not (entry and entry.kind is Kind.REMOVED and arrival.origin.mirror):
             return False
         status = status_of(full)
@@ -106,13 +141,11 @@ class Removals:
         if entry is None or entry.kind in (Kind.FILE, Kind.LINK):
             return entry is not None
         is_gone = entry.kind is Kind.REMOVED or entry.is_recreated
-        return is_gone and os.path.islink(os.path.join(self._arrival.top, path))
+        return is_gone and os.path.islink(self._arrival.at(path))
 
     def _objection(self, entry: Entry, full: str, is_behind_link: bool) -> str:
         arrival = self._arrival
-        if arrival.is_outside:
-            return "it is outside the directory"
-        if not arrival.is_trusted:
+        if not (self._is_trusted or arrival.is_trusted):
             return "the result is incomplete"
         if arrival.site.protected.covers(full):
             return "it is a part of Leoronic"
@@ -122,8 +155,11 @@ class Removals:
             return "it lies behind a link, and the line does not name it"
         return ""
 
-    def _carry_out(self, entry: Entry, full: str, status: os.stat_result) -> str:
+    def _carry_out(self, entry: Entry, full: str) -> str:
         """Remove a name, or return why it stays."""
+        status = status_of(full)
+        if status is None:
+            return ""
         result = self._arrival.placed.find(full)
         if result == full:
             return "the result is there now"

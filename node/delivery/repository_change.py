@@ -2,7 +2,7 @@
 
 A repository's files make sense only together: a ref that is left behind hides a commit,
 and NAME.1 would be a new branch. So nothing in it is renamed or backed up, and its
-removals need no --mirror. If `objection` finds a reason, nothing is touched.
+removals are always applied. If `objection` finds a reason, nothing is touched.
 
 The history is written before the files that refer to it, and removals come last. A file
 that already has the result's version is no obstacle, so a delivery that is repeated
@@ -33,8 +33,8 @@ from node.contents.manifest import (
 from node.contents.spelling import OTHER, numbered, respell
 from node.contents.unsent_versions import has_unsent_version
 from node.delivery.arrival import Arrival
-from node.delivery.conflicts import Action
-from node.delivery.destination import has_entry, version_at
+from node.delivery.conflicts import Action, is_from_rival
+from node.delivery.destination import has_entry, located, version_at
 from node.delivery.directories import Directories
 from node.delivery.staging import StagedEntry
 from node.delivery.syncing import sync_all
@@ -58,10 +58,10 @@ def _is_repository(top: str, root: str, entries: dict[str, Entry]) -> bool:
         root in entries and entries[root].kind in (Kind.FILE, Kind.LINK)
     ):
         return False  # In a submodule, .git is a file.
-    is_missing = root not in entries and not os.path.isdir(os.path.join(top, root))
+    is_missing = root not in entries and not os.path.isdir(located(top, root))
     required = (f"{root}/{name}" for name in repositories.kind_of(root).required)
     return is_missing or all(
-        path in entries or os.path.exists(os.path.join(top, path)) for path in required
+        path in entries or os.path.exists(located(top, path)) for path in required
     )
 
 
@@ -97,7 +97,7 @@ class RepositoryChange:
     def __init__(self, arrival: Arrival, root: str, entries: dict[str, Entry]) -> None:
         self.root = root
         self.entries = entries
-        self.full = os.path.join(arrival.top, root)
+        self.full = arrival.at(root)
         self.staged: dict[str, str] = {}  # temporary paths, by entry
         self._arrival = arrival
         self._kind = repositories.kind_of(root)
@@ -134,13 +134,26 @@ class RepositoryChange:
         if not self.is_removal and self._is_destroyed():
             return "it would no longer be a repository"
         if self._is_replaced() and not arrival.origin.mirror:
-            return "the task replaced it with another, which needs --mirror"
+            return "the task replaced it with another, and may not remove files"
         why = self._pruned_in_error()
         why = why or next(filter(None, map(self._obstacle, self._pending)), "")
         if why or self._has_lost_files() or self._has_news(added_ns):
             return why or self._changed()
         withheld = arrival.site.journal.withheld_from(self.full)
         return "" if withheld.isdisjoint(arrival.origin.after) else UNFOUNDED
+
+    def check(self) -> None:
+        """Before anything is placed: raise RunIsVoid if another task has changed it."""
+        arrival = self._arrival
+        for entry in self.entries.values():
+            if entry.kind is Kind.DIRECTORY or self._is_cache(entry.path):
+                continue
+            row = arrival.site.journal.at(self.at(entry.path))
+            if row is not None and is_from_rival(row, arrival.origin):
+                is_equal = row.version == entry.version and not entry.base
+                if row.version != entry.base and not is_equal:
+                    root = Entry(self.root, Kind.DIRECTORY)
+                    raise arrival.void_for(Action.YIELD_TO_UPDATE, root)
 
     def record(self, is_withheld: bool) -> None:
         """Note its fate for later steps, whose refs may point to its commits."""
@@ -178,7 +191,8 @@ class RepositoryChange:
             if git_links.is_worktree_record(entry.path):
                 for target, _ in git_links.links_in(self.at(entry.path)):
                     path = os.path.relpath(target, arrival.top)
-                    own = arrival.manifest.entries.get(path)
+                    entries = arrival.manifest.entries
+                    own = entries.get(path) or entries.get(target)
                     if own is None or own.kind is not Kind.REMOVED:
                         folder = os.path.dirname(target)
                         return f"the task pruned the worktree {folder}, which exists"
@@ -203,15 +217,13 @@ class RepositoryChange:
         full = self.at(entry.path)
         shown = arrival.shown(entry.path)
         status = status_of(full)
-        is_behind_link = full != os.path.join(arrival.top, entry.path)
+        is_behind_link = full != arrival.at(entry.path)
         if not arrival.may_touch(full) or arrival.site.protected.covers(full):
             return f"this job may not write to {shown}"
         if not _may_create(full):
             return f"the folder of {shown} is read-only"
         if status is None:
             return CHANGED if entry.base and not _changes_kind(entry) else ""
-        if not arrival.may_displace(full, status):
-            return "it is outside the directory"
         if is_behind_link and entry.reach is not Reach.NAMED:
             return "it lies behind a link, and the line does not name it"
         if not (self._is_cache(entry.path) or _is_as_given(entry, full, status)):
@@ -270,7 +282,7 @@ class RepositoryChange:
 
         def write(entries: Iterable[Entry]) -> None:
             for entry in sorted(entries, key=self._order):
-                parent, _, name = entry.path.rpartition("/")
+                parent, name = os.path.split(entry.path)
                 if entry.kind is Kind.DIRECTORY:
                     directories.open(entry.path)
                 elif entry.kind is not Kind.REMOVED:

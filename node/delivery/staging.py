@@ -13,7 +13,7 @@ from typing import BinaryIO, Callable, Generator, Iterable, Mapping
 
 from node.contents.disk_presence import DiskHold, room_at
 from node.contents.filesystem import PART_PREFIX, create_private, write_all
-from node.contents.manifest import BadManifest, Entry, Kind, Manifest
+from node.contents.manifest import BadManifest, Entry, Kind, Manifest, Writing
 from node.delivery.syncing import SYNC_EACH_MAX
 from node.disk import PIECE_BYTES, discard, no_space, open_unblocked, start_flushing
 from node.errors import FileChanged, words
@@ -87,6 +87,10 @@ class Staging:
         return self
 
     def __exit__(self, *exception: object) -> None:
+        self.remove_all()
+
+    def remove_all(self) -> None:
+        """Remove the temporary files that have not been placed."""
         for path in self._pending:
             with suppress(OSError):
                 os.unlink(path)
@@ -100,11 +104,12 @@ class Staging:
 
     def stage(self, entry: Entry, manifest: Manifest, path: str) -> None:
         """Write a file or link. Raises ContentUnavailable, or the disk's OSError."""
+        is_shareable = entry.is_large and entry.writing is not Writing.APPEND
         if entry.kind is Kind.LINK:
             discard(path)
             os.symlink(entry.target, path)
             self._pending[path] = None
-        elif entry.is_large and self.link(entry.digest, path):
+        elif is_shareable and self.link(entry.digest, path):
             self._pending[path] = None
         elif entry.is_large:
             self.check_room(entry.size, os.path.dirname(path))

@@ -23,6 +23,7 @@ from node.contents.disk_presence import DiskAway, DiskHold
 from node.contents.filesystem import PART_PREFIX
 from node.contents.manifest import Manifest, parents
 from node.delivery.conflicts import Origin
+from node.delivery.destination import located
 from node.delivery.in_place import MARK
 from node.delivery.journal import Journal
 from node.delivery.staging import Staging, prefix_of
@@ -82,10 +83,10 @@ class StaleTemporaries:
 def _folders_of(top: str, manifest: Manifest) -> set[str]:
     """Return where a result's files may have been staged, also behind links."""
     above = {parent for path in manifest.entries for parent in parents(path)}
-    paths = (os.path.join(top, path) for path in manifest.entries)
+    paths = (located(top, path) for path in manifest.entries)
     folders = {top}
     with suppress(OSError, RecursionError):  # The delivery will report it.
-        folders.update(real_path(os.path.join(top, parent)) for parent in above)
+        folders.update(real_path(located(top, parent)) for parent in above)
         folders.update(
             map(os.path.dirname, map(real_path, filter(os.path.islink, paths)))
         )

@@ -17,8 +17,8 @@ from node.kernel.rename_filter import ALLOW, ANSWER, NOTIFY, SEND
 # These concern the calling process, or descriptors that it was allowed to open.
 HARMLESS = """
     read readv pread64 preadv preadv2 write writev pwrite64 pwritev pwritev2 lseek
-    _llseek sendfile sendfile64 splice vmsplice tee copy_file_range ftruncate
-    ftruncate64 fallocate fsync fdatasync sync syncfs sync_file_range sync_file_range2
+    _llseek sendfile sendfile64 splice vmsplice tee copy_file_range
+    fallocate fsync fdatasync sync syncfs sync_file_range sync_file_range2
     arm_sync_file_range fadvise64 fadvise64_64 arm_fadvise64_64 readahead close
     close_range dup dup2 dup3 pipe pipe2 memfd_create eventfd eventfd2 io_setup
     io_destroy io_submit io_cancel io_getevents

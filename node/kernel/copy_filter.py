@@ -1,4 +1,4 @@
-"""Asking the node about the connections of a task that has no view.
+"""Observing the connections and the writes of a task that has no view.
 
 Outside a user namespace, an ordinary user gets a filter only by giving up the rights of
 set-id programs for good. So the start of each program is held too. One that would lack
@@ -21,6 +21,7 @@ import threading
 from node.kernel.process_memory import READ_BYTES_MAX, read_memory
 from node.kernel.question_filter import CONNECTING, Questioner, rules_for
 from node.kernel.rename_filter import ALLOW_ALL, AT_FDCWD, as_c_int, listen
+from node.kernel.write_log import WRITING
 
 TYPE_CHECKING = False  # typing would slow the start
 if TYPE_CHECKING:
@@ -86,12 +87,12 @@ class CopyQuestioner(Questioner):
         if not _may_observe():
             return
         try:
-            self._fd = listen(rules_for(CONNECTING) + ALLOW_ALL)
+            self._fd = listen(rules_for((*CONNECTING, *WRITING)) + ALLOW_ALL)
         except OSError as error:
             if error.errno != errno.EACCES:
                 raise
             _give_up_rights()
-            self._fd = listen(rules_for((*CONNECTING, *STARTING)) + ALLOW_ALL)
+            self._fd = listen(rules_for((*CONNECTING, *WRITING, *STARTING)) + ALLOW_ALL)
             self.holds_starts = True
 
     def _question(

@@ -172,12 +172,16 @@ def boot_id() -> str:
     return read_kernel_file("/proc/sys/kernel/random/boot_id").decode().strip()
 
 
+SHARE_KINDS = "nfs", "cifs", "smb", "ceph", "lustre"
+
+
 def mount_sources() -> dict[str, str]:
     """Return, by mount point, texts that are equal where the same files are mounted."""
     sources = {}
     machine = boot_id()
     for mount in _read_mounts():
-        is_remote = ":" in mount.source or is_smb(mount)
+        # The source of a FUSE mount may mean something else on each machine.
+        is_remote = mount.kind.startswith(SHARE_KINDS)
         where = mount.source if is_remote else f"{machine} {mount.device}"
         sources[mount.point] = f"{mount.kind.rstrip('4')} {where} {mount.root}"
     return sources

@@ -15,10 +15,12 @@ Replies are lines:
     refused REASON          bash could not be started
     unmounted REASON        the task's view could not be entered; `exited` follows
     unrenamed PATH          its view has refused a rename; see rename_filter.py
+    unlinked PATH           its view has refused a hard link; see question_filter.py
     sign TEXT               something else that it has refused; see question_filter.py
     interrupted             a signal has ended one of its held system calls
     asks QUESTION           with a pipe for the answer; see question_filter.py
     opened PATH...          in hex: files in its view's watched folders, each once
+    wrote PATH:LOOK...      in hex: how a task has written its files; see write_log.py
     breach REASON           a sealed copy must be killed; see node/view/seal/
     disturbed REASON        the same, but another copy may well succeed
     signal NUMBER           this process received a signal while the task ran
@@ -97,6 +99,8 @@ if TYPE_CHECKING:
         def begin(self, overlays: list[str]) -> None: ...
 
         def on_task(self) -> None: ...
+
+        def take_writes(self) -> list[str]: ...
 
         def end(self) -> list[str]: ...
 
@@ -558,7 +562,10 @@ class Parent:
             folder = f"left-{number}" if has_written else ""
             usage = f"{self._status} {self._cpu_s:.3f} {self._peak_bytes}"
             self._status = None
-            self._reply([f"quick {usage} {at!r} {took_s:.4f} {folder} {out} {err}"])
+            lines = self._renamer.take_writes() if self._renamer else []
+            self._reply(
+                [*lines, f"quick {usage} {at!r} {took_s:.4f} {folder} {out} {err}"]
+            )
 
     def _ends_well(self, leash: int, writers: list[int]) -> bool:
         """Wait for a batch's task to end; return False once it must be the last."""
@@ -589,7 +596,7 @@ class Parent:
             self._report_opens()
             lines = ["signal %d" % number for number in self._unreported[:1]]
             if self._renamer is not None and not has_children:
-                lines += self._renamer.end()
+                lines += self._renamer.take_writes() + self._renamer.end()
             if self._client is not None and not has_children:
                 self._client.leave()
             usage = "%.3f %d" % (self._cpu_s, self._peak_bytes)
@@ -648,6 +655,7 @@ class Parent:
         """End a task that cannot be reported."""
         self._kill_everything()
         if self._renamer is not None:
+            self._renamer.take_writes()
             self._renamer.end()
         self._shell = 0
         self._status = None

@@ -105,6 +105,17 @@ def signal_name(number: int) -> str:
         return str(number)
 
 
+def written_files(pid: int) -> Iterator[str]:
+    """Yield the paths that a process has open for writing. This touches no disk."""
+    with suppress(OSError):
+        for link in (f"/proc/{pid}/fd/{fd}" for fd in os.listdir(f"/proc/{pid}/fd")):
+            with suppress(OSError):
+                path = os.readlink(link)
+                has_name = path.startswith("/") and not path.endswith(" (deleted)")
+                if has_name and os.lstat(link).st_mode & 0o200:
+                    yield path
+
+
 def send_signal(pid: int, number: int) -> bool:
     """Signal a process; return False if it belongs to another user."""
     try:

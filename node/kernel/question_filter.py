@@ -18,8 +18,9 @@ A task asks each allowed question once. It never asks about the system's own ser
 so an ordinary task does not wait for its node at all. A datagram that is addressed
 through sendmsg, and calls through io_uring, are not seen.
 
-It also notes *signs*, which may explain a failure: a change to a group that a view
-lacks, and a hard link across its mounts, unless the task makes that file another way.
+It also notes a hard link across a view's mounts, unless the task makes that file in
+another way, and a *sign* that may explain a failure: a change to a group that a view
+lacks. The calls that write files go to write_log.py.
 
 The parent process of tasks gets this source from its node, with what it imports.
 """
@@ -52,6 +53,7 @@ from node.kernel.rename_filter import (
     check_still_waiting,
     rename_rules,
 )
+from node.kernel.write_log import CUTTING, OPENING, RENAMING, WRITING, WriteLog
 
 TYPE_CHECKING = False  # typing would slow the start
 if TYPE_CHECKING:
@@ -73,6 +75,14 @@ NUMBERS = {  # in that order; 0 where a call does not exist
     "fchownat": (260, 298, 54, 325),
     "execve": (59, 11, 221, 11),
     "execveat": (322, 358, 281, 387),
+    "open": (2, 5, 0, 5),
+    "openat": (257, 295, 56, 322),
+    "creat": (85, 8, 0, 8),
+    "ftruncate": (77, 93, 46, 93),
+    "ftruncate64": (0, 194, 0, 194),
+    "rename": (82, 38, 0, 38),
+    "renameat": (264, 302, 38, 329),
+    "renameat2": (316, 353, 276, 382),
 }
 NAMES = {
     (architecture, number): name
@@ -83,7 +93,7 @@ NAMES = {
 CONNECTING = "connect", "sendto", "socketcall"
 LINKING = "link", "linkat"
 OWNING = "chown", "lchown", "fchown", "fchownat"
-IN_A_VIEW = (*CONNECTING, *LINKING, "flock", "fcntl", "fallocate")
+IN_A_VIEW = (*CONNECTING, *LINKING, "flock", "fcntl", "fallocate", *OPENING, *CUTTING)
 # A view has only the user's own group. It shows all others as 65534, which `cp -a` then
 # tries to keep.
 USUAL_GROUPS = 2**32 - 1, os.getegid(), 65534
@@ -99,6 +109,8 @@ HELD_WITH = {
     "socketcall": (0, tuple(SOCKET_CALLS), True),
     **{name: (3 if name == "fchownat" else 2, USUAL_GROUPS, False) for name in OWNING},
 }
+FLAGS_AT = {"open": 1, "openat": 2}  # These are held only if they open for writing.
+JUMP_IF_ANY_SET = 0x45
 ARGUMENTS_AT = 16  # in a struct seccomp_data
 ADDRESS_BYTES_MAX = 128
 LOOK_S = 0.1  # between two looks at whether a call still waits for its answer
@@ -127,6 +139,10 @@ def rules_for(names: Sequence[str]) -> bytes:
 
 
 def _verdict_on(name: str) -> list[tuple[int, int, int, int]]:
+    if name in FLAGS_AT:
+        flags = LOAD, 0, 0, ARGUMENTS_AT + 8 * FLAGS_AT[name]
+        test = JUMP_IF_ANY_SET, 0, 1, os.O_ACCMODE
+        return [flags, test, (RETURN, 0, 0, NOTIFY), (RETURN, 0, 0, ALLOW)]
     if name not in HELD_WITH:
         return [(RETURN, 0, 0, NOTIFY)]
     position, values, is_held = HELD_WITH[name]
@@ -175,7 +191,12 @@ class Questioner(Renamer):
         self._allowed: set[tuple[str, ...]] = set()
         self._has_changed_group = False
         self._unlinked: list[Name] = []  # where the kernel has refused a hard link
+        self._writes = WriteLog()
         super().__init__()
+
+    def take_writes(self) -> list[str]:
+        """After a task: return the parent's reply about its files, if it has seen."""
+        return [self._writes.take()] if self._fd >= 0 else []
 
     def on_task(self) -> None:
         """Learn that a task is about to start."""
@@ -196,10 +217,10 @@ class Questioner(Renamer):
         return lines
 
     def _signs(self) -> list[str]:
-        if self._has_changed_group:
-            return ["sign a change of group"]
-        is_lacking = not all(os.path.lexists(name.path) for name in self._unlinked)
-        return ["sign a refused hard link"] if is_lacking else []
+        for name in self._unlinked:
+            if not os.path.lexists(name.path):
+                return ["unlinked " + " ".join(name.given.split())]
+        return ["sign a change of group"] if self._has_changed_group else []
 
     def _instructions(self) -> bytes:
         return rules_for(IN_A_VIEW + (OWNING if os.geteuid() else ())) + rename_rules()
@@ -210,9 +231,12 @@ class Questioner(Renamer):
         return has_listener
 
     def _answer(self, number: int, pid: int, call: int, kind: int, *words: int) -> None:
-        if call in CALLS[kind]:
-            return super()._answer(number, pid, call, kind, *words)
         name = NAMES[kind, call]
+        if name in WRITING:
+            self._writes.note(name, pid, words)
+            if name in RENAMING and self._devices:
+                return super()._answer(number, pid, call, kind, *words)
+            return self._let_pass(number)
         try:
             question = self._question(name, pid, bool(kind & IS_WIDE), words)
         except (OSError, struct.error):  # The kernel finds a bad argument too.
@@ -226,6 +250,12 @@ class Questioner(Renamer):
             if not error:
                 self._allowed.add(question)
         fcntl.ioctl(self._fd, SEND, ANSWER.pack(number, 0, -error, not error))
+
+    def _let_pass(self, number: int) -> None:
+        try:
+            fcntl.ioctl(self._fd, SEND, ANSWER.pack(number, 0, 0, True))
+        except FileNotFoundError:  # A signal has come, as it may for any open.
+            pass
 
     def _question(
         self, name: str, pid: int, is_wide: bool, words: Sequence[int]

@@ -21,10 +21,10 @@ from typing import Callable, Sequence
 from leoronic.shared.file_status import TICK_S
 from node.futures import NEVER
 from node.kernel import resources
-from node.kernel.processes import Process, send_signal, signal_name
+from node.kernel.processes import Process, send_signal, signal_name, written_files
 from node.loop import clock
 from node.running.consumers import Consumers
-from node.running.interfaces import CallQuestion, RunObserver
+from node.running.interfaces import CallQuestion, RunObserver, WriteReport
 from node.running.slots import Slot
 from records.ended import OUT_OF_MEMORY, TIMED_OUT
 
@@ -35,6 +35,20 @@ LINGER_S = 2.0  # for what outlives its bash by a moment, such as `cp a b &`
 SETTLE_S = 0.1  # for a process that bash has just forked to connect its standard input
 STUCK_S = 2.0  # after KILL; a parent process that still reports nothing is killed too
 SIGNALLED = 128  # plus the signal's number: a shell's exit code for a killed command
+
+
+def _write_report(words: Sequence[str]) -> WriteReport:
+    """Parse the reply `wrote`; see node/kernel/write_log.py."""
+    appended: dict[str, tuple[int, int] | None] = {}
+    updated = set()
+    for name, _, look in (word.partition(":") for word in words):
+        path = os.fsdecode(bytes.fromhex(name))
+        size, has_time, time_ns = look.partition(",")
+        if look:
+            appended[path] = (int(size), int(time_ns)) if has_time else None
+        else:
+            updated.add(path)
+    return WriteReport(appended, updated)
 
 
 class Execution:
@@ -61,6 +75,10 @@ class Execution:
         self.refusal = ""  # why bash could not be started
         self.mount_error = ""  # why its view could not be entered
         self.unrenamed = ""  # a path that its view has refused to rename
+        self.unlinked = ""  # a path at which it has refused a hard link
+        self.writes: dict[int, WriteReport] = {}  # by the task's place in its batch
+        self.left_writing = ""  # a file that was being written when it had to be killed
+        self.is_result: Callable[[str], bool] = lambda path: False  # for a file's path
         self.sign = ""  # another limit of its view, which would explain a failure
         self.may_lack_a_rename = False  # because a signal has interrupted one
         self.breach = ""  # the outside effect that a sealed copy was about to have
@@ -125,8 +143,10 @@ class Execution:
         if kind == "refused":
             self.refusal = rest
             self._finish()
-        elif kind in ("unmounted", "unrenamed", "sign", "interrupted"):
+        elif kind in ("unmounted", "unrenamed", "unlinked", "sign", "interrupted"):
             self._on_limit(kind, rest)
+        elif kind == "wrote":
+            self.writes[len(self.quick_ends)] = _write_report(rest.split())
         elif kind == "breach":
             self.breach = rest
             self.abort(rest)
@@ -152,6 +172,8 @@ class Execution:
             self.mount_error = text
         elif kind == "unrenamed":
             self.unrenamed = text
+        elif kind == "unlinked":
+            self.unlinked = text
         elif kind == "sign":
             self.sign = text
         else:
@@ -332,6 +354,8 @@ class Execution:
             return send_signal(pid, signal.SIGKILL)
         if pid not in self._terminated and now >= self._terminate_at:
             self._terminated.add(pid)
+            if self.exit == 0 and not self.left_writing:
+                self.left_writing = next(filter(self.is_result, written_files(pid)), "")
             send_signal(pid, signal.SIGTERM)
         return send_signal(pid, signal.SIGCONT)  # A stopped one cannot handle TERM.
 

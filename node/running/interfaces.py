@@ -28,7 +28,7 @@ class Undoing(NamedTuple):
     source: str  # the text of undoing.py in that folder
     upper: str
     lowers: list[str]  # the highest first
-    outside: str  # the upper layer of a full view's root, or ''
+    others: list[str]  # folders that must stay as they are, such as the root's layer
     denials: str  # a file that grows whenever the server denies something
 
 
@@ -112,10 +112,11 @@ class PreparedRun(NamedTuple):
     view: ViewEntry | None = None
     followers: Sequence[str] = ()  # the commands of the next runs, to start likewise
     tools: Container[str] = ()  # programs that those may start without a bash
-    shares_mounts: bool = False  # It may write straight to its caller's files.
+    is_direct: bool = False  # It writes straight to its caller's files.
     stray_path: str = ""  # It is void if it prints this name of its workspace.
     copy_filter: Sequence[tuple[str, str]] = ()  # its modules, for a run without a view
     observer: RunObserver | None = None
+    is_result: Callable[[str], bool] | None = None  # for a path as the task sees it
     # Waits until the recorder knows of the lacks that `RunWay.drain` cannot see.
     catch_up: Callable[[], Awaitable[None]] | None = None
 
@@ -126,6 +127,14 @@ class PreparedRun(NamedTuple):
         if view is None:
             return SlotBinding(has_filter=bool(self.copy_filter))
         return SlotBinding(view.server, bool(view.overlays), view.sealing is not None)
+
+
+class WriteReport(NamedTuple):
+    """How a run has written some files, by absolute path; see write_log.py."""
+
+    # Each with its size and time before the first append; None if it was absent.
+    appended: Mapping[str, tuple[int, int] | None] = {}
+    updated: Container[str] = ()
 
 
 class FinishedRun(NamedTuple):
@@ -140,8 +149,10 @@ class FinishedRun(NamedTuple):
     is_wanted: bool  # Its results count, unless it turns out to be void.
     notes: Sequence[str] = ()  # for the user, to go with its results
     unrenamed: str = ""  # a path that its view has refused to rename
+    unlinked: str = ""  # a path at which it has refused a hard link
     sign: str = ""  # another limit of its view, which would explain a failure
     may_lack_a_rename: bool = False  # because a signal has interrupted one
+    writes: WriteReport | None = None  # None if no filter has observed it
     was_stopped: bool = False  # It has not ended by itself.
     has_lacked_room: bool = False  # The disk of the workspaces was full, so it is void.
     is_last: bool = True  # of its batch; its writes are still where it made them

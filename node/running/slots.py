@@ -22,8 +22,8 @@ from records.compat import NamedTuple
 LENGTH, DESCRIPTORS = struct.Struct("I"), struct.Struct("2i")  # as in parent.py
 MARSHAL_VERSION = 4  # every Python since 3.4 reads it
 READ_BYTES = 1 << 16
-REPLIES = "refused unmounted unrenamed interrupted breach disturbed asks".split()
-REPLIES += "sign opened watch signal exited gone".split()
+REPLIES = "refused unmounted unrenamed unlinked interrupted breach disturbed".split()
+REPLIES += "asks sign opened wrote watch signal exited gone".split()
 PLAIN_WORDS = re.compile(r"[-+,./0-9:=@A-Z_a-z ]+")  # Bash gives these no meaning.
 CODEC = sys.getfilesystemencoding(), sys.getfilesystemencodeerrors()  # as in fsencode
 
@@ -188,7 +188,7 @@ class Slot:
                 self.quick_ends.append(_quick_end(line.decode()))
             else:
                 self._dispatch(line.decode("utf-8", "replace"))
-                has_news = True
+                has_news |= not line.startswith(b"wrote")
         return None if has_news else NO_NEWS
 
     def drain(self) -> None:

@@ -1,10 +1,10 @@
-"""Guarding the disks that a run uses on its caller's machine, or shares with it (D25).
+"""Guarding the disks that a run uses on its caller's machine (D25).
 
-Such a run reads and writes the paths outside its directory itself. So it starts only if
-their disks are there, and its view keeps them through a lazy unmount. It is void if one
-has stopped answering, reconnected or filled up, whatever its exit code. A failure is
-also void if that happens to any of its disks, or one has been unmounted. What it has
-written is synced before it counts.
+A run without a view of the whole tree reads and writes the paths outside its directory
+itself. So it starts only if their disks are there, and its view keeps them through a
+lazy unmount. It is void if one has stopped answering, reconnected or filled up,
+whatever its exit code, and what it has written is synced before it counts. Any run's
+failure is void if that happens to one of its disks, or one has been unmounted.
 """
 
 from __future__ import annotations
@@ -31,10 +31,7 @@ from node.running.interfaces import (
     RunWay,
 )
 from node.running.storage_guard import Extremes
-from node.runs.partial_results import PartialResults, StartJournal
-from node.view.worker.view_keeper import ViewKeeper
 from node.workspace.run_files import RunFiles
-from records.compat import NamedTuple
 from records.ended import Lack, Void
 from records.noted_disks import (
     DIRECT,
@@ -47,6 +44,7 @@ from records.noted_disks import (
     NotedDisk,
 )
 from records.record import Record
+from records.ways import has_whole_tree
 
 SAMPLE_S = 0.25
 ANSWER_S = 5.0  # A disk that hangs must not keep a run that was stopped from ending.
@@ -58,42 +56,27 @@ RECONNECTIONS_MAX = 2
 WAS_FULL = "was full"
 
 
-class GuardedNode(NamedTuple):
-    """The parts of a node that the guard uses."""
-
-    files: RunFiles
-    journal: StartJournal
-    views: ViewKeeper | None  # on another machine, where only shared mounts count
-
-
 def _count_voids(record: Record, text: str) -> int:
     return sum(each.evidence.void == text for each in record.runs.values())
-
-
-def _has_lacked_room(run: FinishedRun, collected: CollectedRun) -> bool:
-    void = collected.void
-    return run.has_lacked_room or (void is not None and void.kind is Lack.ROOM)
 
 
 class CallersDisks:
     """A run's way, with a guard on its noted disks. It fills and closes `hold`."""
 
     def __init__(
-        self, way: RunWay, runs: Sequence[GrantedRun], hold: DiskHold, node: GuardedNode
+        self, way: RunWay, run: GrantedRun, hold: DiskHold, files: RunFiles
     ) -> None:
-        files, journal, views = node
-        record = runs[0].record
-        self._runs = runs
-        self._views = views
+        key, record = run
         self._way = way
         self._files = files
         self._needed = [disk for disk in record.disks if disk.use > REACHABLE]
         self._direct = [disk for disk in record.disks if disk.use >= DIRECT]
+        if has_whole_tree(record.needs, record.runs[key]):
+            self._direct = []
         self._kept: list[NotedDisk] = []  # Its view has these after an unmount too.
         self._hold = hold
         lost = sum(_count_voids(record, d.shown(RECONNECTED)) for d in self._needed)
         hold.minds_reconnections = lost < RECONNECTIONS_MAX
-        self._partial = PartialResults(journal, self._hold)
         self._room: dict[NotedDisk, Extremes] = {}  # without the disk of the workspaces
         self._thread = files.loop.thread()
         self._is_over = False
@@ -103,36 +86,22 @@ class CallersDisks:
     async def prepare(self) -> PreparedRun:
         """Hold the disks, and prepare the way. Raises DiskAway."""
         try:
-            task = await self._prepare_way()
-            if task.followers and self._direct:
-                await self._thread.submit(self._set_aside, 1, 1 + len(task.followers))
+            await self._thread.submit(self._begin)
+            task = await self._way.prepare()
             self._hold.check()
         except RuntimeError:
             raise OSError("no thread can be started") from None
         except DiskAway as away:
             self._files.contents.originals.disks.report(away)
             raise
-        if self._room or self._partial.notes:
+        if self._room:
             spawn(self._keep_sampling())
         if task.view is None:
             return task
         self._kept = self._direct  # At home, the directory's own mount keeps its disk.
-        loose = (d for d in self._direct if self._views or not d.has(task.directory))
+        loose = (d for d in self._direct if not d.has(task.directory))
         pins = [["pin", disk.point] for disk in loose]
         return task._replace(view=task.view._replace(steps=pins + task.view.steps))
-
-    async def _prepare_way(self) -> PreparedRun:
-        if self._views is None:
-            await self._thread.submit(self._begin)
-            return await self._way.prepare()
-        key, record = self._runs[0]
-        job = await self._views.job_of(record, key)
-        task = await self._way.prepare()  # It does without a view if a mount hangs.
-        self._hold.foreign = tuple(set(self._direct).difference(job.shared_disks))
-        self._needed = self._direct = job.shared_disks if task.view else []
-        if self._needed:
-            await self._thread.submit(self._begin)
-        return task
 
     def _begin(self) -> None:
         self._hold.add(self._needed)
@@ -143,20 +112,12 @@ class CallersDisks:
                 raise DiskAway(disk, FULL)
             if os.stat(path).st_dev != os.stat(self._files.workspaces).st_dev:
                 self._room[disk] = Extremes(0)
-        self._set_aside(0, 1)
         self._sample()
-
-    def _set_aside(self, start: int, stop: int) -> None:
-        for key, record in self._runs[start:stop]:
-            if not record.runs[key].is_sealed:
-                self._partial.set_aside(record)
 
     async def _keep_sampling(self) -> None:
         while not self._is_over:
             await self._thread.submit(self._sample)
             await self._files.loop.sleep(SAMPLE_S)
-            if self._partial.notes and not self._is_over:
-                await self._thread.submit(self._partial.watch)
 
     def _sample(self) -> None:
         for disk, room in self._room.items():
@@ -181,8 +142,6 @@ class CallersDisks:
         if not self._needed:
             return await self._way.collect(runs)
         try:
-            if self._partial.has_backups and runs[-1].is_wanted:
-                runs = await self._thread.submit(self._with_backups, runs)
             collected = await self._way.collect(runs)
             answered = Event(loop.timers)
             judging = self._thread.submit(self._judge, runs, collected)
@@ -196,10 +155,6 @@ class CallersDisks:
             if runs[-1].is_last:
                 self._close()
 
-    def _with_backups(self, runs: Sequence[FinishedRun]) -> list[FinishedRun]:
-        review = self._partial.review_backups
-        return [r._replace(notes=[*r.notes, *review(r.record.key)]) for r in runs]
-
     def _judge(
         self, runs: Sequence[FinishedRun], collected: Sequence[CollectedRun]
     ) -> list[CollectedRun]:
@@ -211,19 +166,11 @@ class CallersDisks:
             away = common or (self._absence() if has_failed else None)
             away = away or self._shortage(run, each)
             judged.append(CollectedRun(void=self._void(run, away)) if away else each)
-            is_spoiled = bool(away) or _has_lacked_room(run, each)
-            if is_spoiled and not run.record.runs[run.key].is_sealed:
-                # The next run may be on another machine, or belong to a retry.
-                self._partial.watch()
-                self._partial.set_aside(run.record)
-            elif run.is_wanted and not each.void:
-                self._partial.settle(run.record.key, run.has_succeeded)
         if runs[-1].is_last:  # The user may unmount them as soon as the task has ended.
             self._release()
         return judged
 
     def _release(self) -> None:
-        self._partial.watch()  # for the runs that were stopped
         self._room = {}
         self._hold.close()
 

@@ -35,7 +35,7 @@ from node.running.interfaces import (
     PreparedRun,
 )
 from node.runs.watched_paths import ResultJournal, WatchedPaths
-from node.view.places import child_of
+from node.view.places import child_of, is_within
 from node.workspace.inputs_in_place import name_in_place
 from node.workspace.reusable_workspaces import ReusableWorkspaces
 from node.workspace.run_directory import started_in
@@ -147,7 +147,8 @@ class DirectWay:
         return task._replace(
             command=record.needs.typed or record.command,
             variables={**task.variables, "PWD": self._directory},
-            shares_mounts=True,
+            is_direct=True,
+            is_result=lambda path: is_within(path, self._top),
         )
 
     def _begin(self) -> str:
@@ -178,7 +179,7 @@ class DirectWay:
         own = (path for layer in layers_of(record.needs) for path in layer.only)
         names = dict.fromkeys((*named, *own, *within))
         paths = (child_of(self._top, name) for name in names)
-        self._watched.look(paths, is_at_home=True, is_repeat=record.is_later_try)
+        self._watched.look(paths, is_repeat=record.is_later_try)
 
     def _touched(self) -> Iterator[Touched]:
         watched = self._watched

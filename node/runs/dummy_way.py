@@ -5,6 +5,7 @@ It is void if it uses one. Its next run then gets that file from the caller.
 
 from __future__ import annotations
 
+import os
 from functools import partial
 from typing import Callable, Mapping, Sequence
 
@@ -17,10 +18,9 @@ from node.running.interfaces import (
     PreparedRun,
 )
 from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of, void_by_denial
-from node.runs.left_on_node import LeftOnNode
 from node.runs.live_files import LiveFiles
 from node.runs.questions import Questions
-from node.runs.view_limits import as_last_resort
+from node.runs.undelivered import left_on_node, void_by_removal
 from node.view.entries import AWAY, CHANGED, WITHHELD, FileRow
 from node.view.places import child_of
 from node.view.worker.known_jobs import KnownJob
@@ -31,6 +31,7 @@ from node.workspace.folders_above import USED_ABOVE
 from node.workspace.layout import Layout
 from node.workspace.reusable_workspaces import ReusableWorkspaces
 from node.workspace.run_directory import RunDirectory
+from node.workspace.writing import with_writing
 from records.checks import mapping, sequence, string
 from records.ended import Lack
 from records.needs import MANIFEST_NAME, File, parse_file
@@ -59,7 +60,6 @@ class DummyWay:
         self._directory = RunDirectory(slots, run, Way.PLAIN)
         self._directory.takes_all_results = EARLIER_RESULTS in misses_of(run.record)
         self._is_unsent_result: Callable[[str], bool] = lambda path: False
-        self._staying = LeftOnNode({})
         self._watched = -1  # the descriptor of its dummies' events
         self._supplied: Sequence[File] = ()  # what the caller has stored in their place
         self._withheld: Mapping[str, str] = {}  # at home: where those are, by path
@@ -92,11 +92,6 @@ class DummyWay:
         if self._withheld:
             for path in await directory.slot.thread.submit(self._outdated):
                 self._on_denied(CHANGED, child_of(job.index.scope.directory, path))
-        paths = [] if job.is_local else job.index.scope.scratch_in_code()
-        if paths:
-            self._staying = await directory.slot.thread.submit(
-                LeftOnNode, dict(zip(paths, paths))
-            )
         self._watched = directory.slot.workspace.dummies.fd
         if self._watched >= 0:
             directory.files.loop.watch(self._watched, self.drain)
@@ -220,12 +215,7 @@ class DummyWay:
         await self._questions.settled()
         used, collected = await self._directory.finish(partial(self._capture, *runs))
         self._on_used(used)
-        void = self._recorder.void or collected.void
-        if void and void.kind in (Lack.REAL_PATH, Lack.DIRECT):
-            scope = self._job.index.scope
-            loop = self._directory.files.loop
-            void = await loop.in_thread(as_last_resort, void, runs[0], scope)
-        return [collected._replace(void=void)]
+        return [collected._replace(void=self._recorder.void or collected.void)]
 
     def _capture(self, run: FinishedRun) -> tuple[str, CollectedRun]:
         directory = self._directory
@@ -233,10 +223,13 @@ class DummyWay:
         dummies = workspace.dummies
         used = dummies.used() if dummies.signatures else ""
         capture = directory.capture_at(workspace.path)
-        directory.notes += self._staying.notes(
-            self._record.runs[self._key].detail.get("node", "")
-        )
         changes = None if used else directory.changes(run, workspace)
+        void = void_by_removal(run, changes, left_on_node(self._job, run.record))
+        if void is not None:
+            return used, CollectedRun(void=void)
+        if changes is not None and run.writes is not None:
+            top = os.path.realpath(workspace.path)
+            changes = with_writing(changes, run.writes, top, workspace)
         return used, directory.store(run, changes, capture)
 
     def discard(self) -> None:

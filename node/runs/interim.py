@@ -18,7 +18,7 @@ from node.contents import sqlite_files
 from node.contents.manifest import Entry, Kind
 from node.contents.repositories import root_of
 from node.runs.live_files import LiveFiles, OutsidePart
-from node.view.writes.upper_layers import DirectoryLayer, OutsideLayer
+from node.view.writes.upper_layers import UpperLayer
 from node.workspace.changes import Changes
 from node.workspace.result_capture import CapturedResult
 from node.workspace.workspace import WorkspaceDirectory
@@ -47,7 +47,7 @@ class Interim:
         if outside is not None:
             capture.root = outside.workspace.path
             has_removed = any(e.kind is Kind.REMOVED for e in changes.entries)
-            changes.entries.extend(_new_outside(outside, has_removed))
+            changes.entries.extend(_outside(outside, self._workspace, has_removed))
         if changes.problems or any(root_of(entry.path) for entry in changes.entries):
             raise ValueError("a repository or an unreadable file has changed")
         patterns = conditions.split_list(directory.record.needs.results or "")
@@ -77,7 +77,7 @@ class Interim:
             raise ValueError("a dummy has been used")
         if lowers:
             given = workspace.placed, workspace.lent
-            layer = DirectoryLayer(workspace.path, lowers, *given, is_live=True)
+            layer = UpperLayer(workspace.path, lowers, *given, is_live=True)
             workspace.beneath = layer.beneath
         changes = workspace.changes(is_live=True)
         if not ignores_logs:
@@ -85,19 +85,19 @@ class Interim:
         return changes
 
 
-def _new_outside(outside: OutsidePart, has_removed: bool) -> list[Entry]:
-    workspace = outside.workspace
-    earlier = {"/" + path for path in workspace.placed}
-    layer = OutsideLayer(workspace.path, outside.lower, outside.scope, earlier, True)
-    if layer.changed:
-        raise ValueError(f"it changes {layer.changed}")
-    if layer.dropped and has_removed:  # --mirror must not take the only copy.
-        raise ValueError(f"it may have moved a file to {layer.dropped[0]}")
-    changes = workspace.changes(is_live=True)
-    entries = [e for e in changes.entries if "/" + e.path in layer.kept or e.base]
-    _refuse_open_databases(workspace, entries)
-    workspace.propose(entries)
-    return [entry._replace(path="/" + entry.path) for entry in entries]
+def _outside(
+    outside: OutsidePart, inside: WorkspaceDirectory, has_removed: bool
+) -> list[Entry]:
+    changes, dropped, void = outside.files.read(outside.scope, inside, False, True)
+    if void is not None:
+        raise ValueError(void.what)
+    if dropped and has_removed:  # A removal must not take the only copy.
+        raise ValueError(f"it may have moved a file to {dropped}")
+    entries = changes.entries if changes else []
+    relative = [entry._replace(path=entry.path[1:]) for entry in entries]
+    _refuse_open_databases(outside.workspace, relative)
+    outside.workspace.propose(relative)
+    return entries
 
 
 def _refuse_open_databases(

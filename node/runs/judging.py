@@ -10,7 +10,7 @@ import os
 import time
 from typing import Sequence
 
-from node.contents.delivery_notes import LEFT_RUNNING
+from node.contents.delivery_notes import LEFT_RUNNING, TO_WAIT_FOR_THEM
 from node.loop import Loop
 from node.running.disks import FRESH_S, DiskWatch, describe
 from node.running.execution import Execution
@@ -21,7 +21,7 @@ from node.runs.local_runs import LocalRun, RunBatch
 from node.software.equipping import has_older_processor
 from node.software.old_processor import refusal_in
 from records.compat import NamedTuple
-from records.ended import DELETED, OUT_OF_ROOM, Ended, Lack, Void
+from records.ended import DELETED, LEFT_WRITING, OUT_OF_ROOM, Ended, Lack, Void
 from records.record import Content, Record
 from records.units import format_size
 
@@ -97,7 +97,9 @@ class Judge:
             connected=run.has_connected or None,
         )
         ended = ended._replace(void=_refusal_of_processor(run))
-        files = self._finished(run, ended)._replace(is_last=False, folder=end.folder)
+        files = self._finished(run, ended)._replace(
+            is_last=False, folder=end.folder, writes=run.writes
+        )
         return EndingRun(run, ended, files)
 
     async def _last_ending(self, batch: RunBatch, execution: Execution) -> EndingRun:
@@ -111,6 +113,10 @@ class Judge:
             cause = lost_output(capture.error)
         elif code and not cause:
             cause = capture.errors.last_line()
+        elif execution.left_writing and not code:
+            code = 1
+            name = os.path.basename(execution.left_writing)
+            cause = f"{LEFT_WRITING} {name}. {TO_WAIT_FOR_THEM}"
         took_s = round(execution.running_s, 4)
         ended = Ended(run.key, code, cause, execution.at, time.time(), took_s)
         if execution.peak_bytes:  # Otherwise it killed the parent that measures it.
@@ -133,6 +139,8 @@ class Judge:
         files = self._finished(run, ended)._replace(
             notes=notes,
             unrenamed=execution.unrenamed,
+            unlinked=execution.unlinked,
+            writes=execution.writes.get(len(execution.quick_ends)),
             sign=execution.sign,
             may_lack_a_rename=execution.may_lack_a_rename,
             was_stopped=bool(execution.cause),
@@ -153,7 +161,7 @@ class Judge:
         run, ended, files = ending
         if ended.void or (ended.exit and run.key in self._killed):
             return ending
-        if batch.room.was_full(files.is_doubtful):
+        if batch.room.was_full(files.is_doubtful) or run.capture.out.dropped:
             void = Void(Lack.ROOM, OUT_OF_ROOM)
         elif await self._was_crowded_out(ending, batch.room):
             void = Void(Lack.ROOM, OUT_OF_ROOM, is_crowded=True)

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import stat
 from typing import Callable
 
-from leoronic.shared.file_status import is_written_since
-from node.contents.filesystem import status_of
 from node.view import abilities
 from node.view.directory_index import Scope
 from node.view.entries import (
@@ -24,14 +21,11 @@ from node.workspace.earlier_results import ReceivedResults
 from node.workspace.run_directory import RunDirectory
 from records.ended import Lack, Void
 from records.record import Record
-from records.submitter import Submitter
-from records.targets import Sharing
-from records.ways import Way, was_cut_off_at_home
+from records.ways import Way
 
 EARLIER_RESULTS = "a result of an earlier task"  # a miss that is not a path
 RUNS_SET_ID = "it runs the set-id program "
 TOUCHES_MAX = 3  # runs of a task that are repeated for a new status of one file
-PARTIALS_MAX = 2  # runs elsewhere that meet a partial result, before the job moves home
 DELIVERY_LOOK_S = 0.1
 NOT_RECEIVED = (
     "without a full view, it did not see what an earlier task wrote outside the "
@@ -66,7 +60,7 @@ def void_by_denial(
         return Void(Lack.DISK, f"it needs {shown}, whose disk is away")
     if why == CHANGED:
         text = f"{shown} has changed since the task was added"
-        return Void(_lack_of_version(path, text, record, scope), text)
+        return Void(_lack_of_version(path, text, record, scope, way), text)
     if why == TOUCHED:
         return void_by_touch(shown, record)
     if why == FORBIDDEN:
@@ -88,34 +82,6 @@ def void_by_touch(shown: str, record: Record) -> Void:
     return Void(Lack.SERVER if count < TOUCHES_MAX else Lack.VERSION, text)
 
 
-def void_by_partial(
-    record: Record, root: str, scope: Scope, changed: str
-) -> Void | None:
-    """In a thread: void a run that may have met its own task's partial result.
-
-    `root` shows the caller's files, of which it has perhaps `changed` one. At first,
-    only this task goes back to the caller's machine, and not its whole job.
-    """
-    if not was_cut_off_at_home(record) or record.needs.queue_conditions:
-        return None
-    added_ns = (record.needs.submitter or Submitter()).listed_us * 1000
-    for target in record.needs.targets:
-        status = (
-            status_of(root + target.path) if target.sharing is Sharing.OWN else None
-        )
-        if (
-            status
-            and stat.S_ISREG(status.st_mode)
-            and is_written_since(status, added_ns)
-        ):
-            changed = target.path
-    if not changed:
-        return None
-    text = f"{scope.shown_path(changed)} may be a partial result"
-    count = sum(run.evidence.void == text for run in record.runs.values())
-    return Void(Lack.CALLER if count < PARTIALS_MAX else Lack.HOME, text)
-
-
 def _lack_of_answer(path: str, scope: Scope) -> Lack:
     """Return what a run lacks if its caller does not answer about a path."""
     if not path or is_within(path, scope.directory):  # Dummies would notice that.
@@ -126,17 +92,20 @@ def _lack_of_answer(path: str, scope: Scope) -> Lack:
     return Lack.CALLERS_FILE if is_data else Lack.CALLERS_PROGRAM
 
 
-def _lack_of_version(path: str, text: str, record: Record, scope: Scope) -> Lack:
+def _lack_of_version(
+    path: str, text: str, record: Record, scope: Scope, way: Way
+) -> Lack:
     """A new look finds a program that was upgraded, but only once.
 
-    Outside the directory, the task may be about to append to the file, which it can do
-    on the caller's machine. A client that judges its tasks adds a new one instead.
+    Data outside the directory may have any version on the caller's machine, where a
+    local bash would find it so. A client that judges its tasks adds a new one instead.
     """
     submitter = record.needs.submitter
     if is_within(path, scope.directory) or (submitter and submitter.is_pool):
         return Lack.VERSION
     is_repeated = any(run.evidence.void == text for run in record.runs.values())
-    return Lack.HOME if scope.is_data(path) or is_repeated else Lack.SERVER
+    is_pinned = scope.is_data(path) and way is not Way.LOCAL
+    return Lack.HOME if is_pinned or is_repeated else Lack.SERVER
 
 
 async def await_outside(directory: RunDirectory, received: ReceivedResults) -> None:

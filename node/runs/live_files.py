@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Sequence
 
 from node.view.directory_index import Scope
+from node.view.writes.outside_files import OutsideFiles
 from node.workspace.run_directory import RunDirectory
 from node.workspace.workspace import WorkspaceDirectory
 from records.compat import NamedTuple
@@ -13,8 +14,8 @@ from records.compat import NamedTuple
 class OutsidePart(NamedTuple):
     """The upper layer of a full view's root."""
 
+    files: OutsideFiles
     workspace: WorkspaceDirectory
-    lower: str
     scope: Scope
 
 

@@ -14,7 +14,7 @@ from typing import Callable, Mapping, Sequence
 from node.futures import Activity, Event
 from node.loop import Loop, clock
 from node.running.execution import Execution
-from node.running.interfaces import GrantedRun, PreparedRun, Workspaces
+from node.running.interfaces import GrantedRun, PreparedRun, Workspaces, WriteReport
 from node.running.output_capture import OutputCapture
 from node.running.slots import QuickEnd
 from node.running.storage_guard import RoomLog
@@ -52,6 +52,7 @@ class LocalRun:
         self.attempt = 1
         self.units: Mapping[str, Sequence[int]] = {}  # its counted resources
         self.has_connected = False  # known once it has ended
+        self.writes: WriteReport | None = None  # likewise
         self.stop: tuple[str, float] | None = None  # an order to stop: why, and grace
 
 
@@ -91,8 +92,8 @@ class RunBatch:
     @property
     def may_have_effects(self) -> bool:
         """Whether the user could tell that it has run, if it were repeated."""
-        shares_mounts = self.task is not None and self.task.shares_mounts
-        return shares_mounts or self.run.capture.out.size > 0 or self._must_wait()
+        is_direct = self.task is not None and self.task.is_direct
+        return is_direct or self.run.capture.out.size > 0 or self._must_wait()
 
     def _must_wait(self) -> bool:
         is_wanted = self.watch.void is None and self.run.stop is None
@@ -127,6 +128,8 @@ class RunBatch:
         self.run = runs[count]
         for number in execution.connected:
             runs[number].has_connected = True
+        for number, run in enumerate(runs[:count]):
+            run.writes = execution.writes.get(number)
         self.room.is_shared |= any(end.folder for end in execution.quick_ends)
         self.range.waiting[:0] = runs[count + 1 :]
         self.followers = []

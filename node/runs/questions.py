@@ -51,6 +51,7 @@ FOR_A_PORT = ". To use other machines, write your machine's address"
 FILTER = program.modules_of(
     "node/kernel/rename_filter.py",
     "node/kernel/process_memory.py",
+    "node/kernel/write_log.py",
     "node/kernel/question_filter.py",
 )
 COPY_FILTER = [*FILTER, *program.modules_of("node/kernel/copy_filter.py")]
@@ -75,11 +76,12 @@ class Questions:
         record: Record,
         way: Way,
         recorder: LackRecorder,
+        is_whole: bool = False,
     ) -> None:
         self._loop = loop
         self._job = job
         self._record = record
-        self._way = way
+        self._is_whole = is_whole  # Its view has the whole tree.
         self._recorder = recorder
         self._open: list[LoopFuture[None]] = []
         self.locked: Void | None = None  # It may concern any of the batch's runs.
@@ -186,7 +188,8 @@ class Questions:
         is_file = server.request["protocol"] == "file"
         # A copy at home finds such a file by the directory's real path.
         is_absent = is_file and not server.is_taken
-        is_hidden = is_absent and is_within(path, self._job.index.scope.directory)
+        is_shown = self._is_whole or is_within(path, self._job.index.scope.directory)
+        is_hidden = is_absent and is_shown
         if self._keeps_servers and not is_hidden:
             if server.is_taken:
                 question.on_connected()
@@ -230,7 +233,9 @@ class Questions:
     def _is_copy(self, path: str) -> bool:
         """Return whether a file stands for one of the caller's, and is no cache."""
         scope = self._job.index.scope
-        is_callers = self._way is Way.FULL or is_within(path, scope.directory)
+        is_callers = is_within(path, scope.directory) or (
+            self._is_whole and not (self._job.is_local and not scope.may_deliver(path))
+        )
         return is_callers and path[0] == "/" and not cache_around(path, scope.home)
 
     async def _check_opened(

@@ -20,6 +20,7 @@ MODULES = program.modules_of(
     "node/view/places.py",
     "node/kernel/call_filter.py",
     "node/kernel/process_memory.py",
+    "node/kernel/write_log.py",
     "node/view/seal/own_processes.py",
     "node/view/seal/interruptions.py",
     "node/view/seal/path_rules.py",

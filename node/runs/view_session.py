@@ -21,7 +21,7 @@ from records.ended import Lack, Void
 from records.needs import File
 from records.series import series_of
 from records.submitter import DIRECTORY_NAME
-from records.ways import Way, way_of
+from records.ways import Way, has_whole_tree, way_of
 
 if TYPE_CHECKING:
     from node.view.server_messages import (
@@ -64,6 +64,7 @@ class ViewSession:
         self._key, self._record = run
         self.grant = run.record.runs[run.key].detail
         self.way = way_of(self.grant)
+        self.is_whole = has_whole_tree(run.record.needs, run.record.runs[run.key])
         submitter = run.record.needs.submitter
         self.caller = submitter.node if submitter else ""
         self.compiles = submitter is not None and submitter.lacks_neighbours
@@ -112,11 +113,11 @@ class ViewSession:
         submitter = self._record.needs.submitter
         request: BeginRequest = {
             "do": "begin",
-            "job": f"{job.key} {self.way.value} {job.amendment.key}",
+            "job": f"{job.key} {self.way.value} {self.is_whole} {job.amendment.key}",
             "index": contents.path(index.digest),
             "changes": job.amendment.rows,
             "trace": trace_path,
-            "is_full": self.way is Way.FULL,
+            "is_full": self.is_whole,
             "is_local": job.is_local,
             "is_at_home": job.caller.is_here,
             "since": job.since_ns,

@@ -1,4 +1,4 @@
-"""A batch of runs in a full view or a directory view.
+"""A batch of runs in a view, of the whole tree or of the directory alone.
 
 The workspace is the upper layer over the caller's directory. The inputs are in it, or
 else in layers beneath it (input_layers.py). Only with those can a batch have several
@@ -13,10 +13,8 @@ from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Iterable, Sequence
 
 from node import program
-from node.contents.delivery_notes import listed
 from node.contents.filesystem import empty_directory
-from node.contents.manifest import Entry, InodeFate, Item, Kind
-from node.contents.repositories import root_of
+from node.contents.manifest import InodeFate, Item, Kind
 from node.running.interfaces import (
     CollectedRun,
     FinishedRun,
@@ -26,27 +24,27 @@ from node.running.interfaces import (
     Undoing,
     ViewEntry,
 )
-from node.runs import view_limits
+from node.runs import undelivered, view_limits
 from node.runs.input_layers import InputLayers, folders_of, may_follow
-from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of, void_by_partial
-from node.runs.left_on_node import LeftOnNode
+from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of
 from node.runs.lent_inputs import LentInputs
 from node.runs.live_files import LiveFiles, OutsidePart
 from node.runs.questions import FILTER, Questions
 from node.runs.sealing import sealing_for
 from node.runs.view_session import ViewReport, ViewSession
 from node.view.directory_index import Scope
-from node.view.places import child_of, is_within
+from node.view.places import TEMPORARY, child_of, is_within
 from node.view.worker import lending
 from node.view.worker.view_keeper import ViewKeeper
 from node.view.writes import upper_layers
-from node.view.writes.outside_files import OutsideFiles
-from node.view.writes.upper_layers import DirectoryLayer
+from node.view.writes.outside_files import OutsideChanges, OutsideFiles, joined
+from node.view.writes.upper_layers import UpperLayer
 from node.workspace.changes import Changes
 from node.workspace.earlier_results import ReceivedResults
 from node.workspace.layout import NO_RESULTS, Layout
 from node.workspace.run_directory import RunDirectory
 from node.workspace.workspace import WorkspaceDirectory
+from node.workspace.writing import with_writing
 from records.ended import Lack, Void
 from records.record import Record
 from records.series import series_of
@@ -56,7 +54,7 @@ if TYPE_CHECKING:
     from node.view.server_messages import BeginAnswer
 
 DIRECTORY_SCRATCH = "directory", "work"
-ROOT_SCRATCH = "root", "root-work"
+ROOT_SCRATCH = "root", "root-work", "tmp"
 
 BATCH_GROWTH = 8  # A batch that was used up lets the next be this many times as long.
 # If a call without a label has more inputs than this, all of them are lent.
@@ -80,6 +78,7 @@ class ViewWay:
         self._runs = runs
         self._record = runs[0].record
         self._way = self._session.way
+        self._is_whole = self._session.is_whole
         self._directory = RunDirectory(views.slots, runs[0], self._way)
         self._directory.takes_all_results = EARLIER_RESULTS in misses_of(self._record)
         self._outside = OutsideFiles(views.slots.files.contents)
@@ -88,11 +87,8 @@ class ViewWay:
         self._questions: Questions | None = None  # likewise
         self._earlier = NO_RESULTS.latest  # the results of earlier tasks
         self._lowers: list[str] = []  # of the directory, the highest first
-        self._lower_root = ""
         self._input_folders: list[str] = []
-        self._left_on_node = LeftOnNode({})
         self._state = views.state_directory
-        self._has_dropped = False
         self._collected = 0  # the number of runs that have been collected
         self.fetching_s = self._session.fetching_s
 
@@ -119,16 +115,18 @@ class ViewWay:
         task = directory.prepared()
         if plan is None:
             return task
-        staying = plan["staying"]
-        if staying:
-            self._left_on_node = await directory.slot.thread.submit(LeftOnNode, staying)
         self._lent = LentInputs(
             directory.files.contents, session.job, lent, self._lends_all
         )
         if any(self._record.needs.data):
             await self._check_lent(self._lent, plan["directory"])
         self._questions = Questions(
-            directory.files.loop, session.job, self._record, self._way, self._recorder
+            directory.files.loop,
+            session.job,
+            self._record,
+            self._way,
+            self._recorder,
+            self._is_whole,
         )
         view = self._entry(plan, self._lent, self._questions)
         if "sealed" in session.grant:
@@ -165,13 +163,16 @@ class ViewWay:
         """Get what earlier tasks wrote outside the directory; return what to fetch."""
         if received is None or not received.wrote_outside:
             return ()
-        if self._way is not Way.FULL:
+        if not self._is_whole:
             await await_outside(self._directory, received)
             return ()
         thread = self._directory.slot.thread
         scope = self._session.job.index.scope
         layout = await thread.submit(self._outside.inherit, received.outside, scope)
         self._directory.notes += layout.notes
+        self._directory.note_conflicts(["/" + path for path in layout.conflicts])
+        if any(entry.kind is Kind.REMOVED for entry in layout.earlier.values()):
+            self._directory.need_delivered("it follows a removal outside the directory")
         return layout.items.values()
 
     def _lay_out(self, received: ReceivedResults | None) -> Layout:
@@ -209,10 +210,8 @@ class ViewWay:
         index = self._session.job.index
         scratch = directory.slot.folder
         workspace = directory.slot.workspace
-        is_full = self._way is Way.FULL
         if directory.claim():
-            names = DIRECTORY_SCRATCH + ROOT_SCRATCH if is_full else DIRECTORY_SCRATCH
-            for name in names:
+            for name in DIRECTORY_SCRATCH:
                 os.mkdir(f"{scratch}/{name}")
         if self._layers is not None:
             self._layers.build(self._lends_all)
@@ -221,7 +220,10 @@ class ViewWay:
         folders |= self._layers.folders if self._layers else set()
         self._input_folders = sorted(folders, key=len)[:WATCHED_MAX]
         workspace.set_top_mode(index.mode | 0o700)
-        if is_full:
+        if self._is_whole:
+            for name in ROOT_SCRATCH:
+                os.makedirs(f"{scratch}/{name}", exist_ok=True)
+            empty_directory(f"{scratch}/tmp")
             self._outside.build(f"{scratch}/outside", directory.is_cancelled)
         if not self._earlier:
             upper_layers.seal_complete(workspace.path, workspace.placed, index)
@@ -237,7 +239,7 @@ class ViewWay:
         through = f"/proc/{session.server.pid}/root"
         layers = self._layers.paths if self._layers else []
         self._lowers = [*layers, through + shown]
-        self._lower_root = through + machine
+        self._outside.lower = through + machine
         upper = slot.workspace.path
         steps = lent.steps()
         steps.append(["overlay", shown, upper, "work", "directory", *layers])
@@ -251,9 +253,9 @@ class ViewWay:
                 ["bind if there", to, f"directory/{at}"] for at, to in submitter.links
             )
         steps += [list(step) for step in plan["steps"]]
-        outside = "outside" if machine else ""
+        others = ["outside", "tmp"] if machine else []
         denials = through + plan["denials"]
-        undoing = Undoing(UNDOING, upper, self._lowers, outside, denials)
+        undoing = Undoing(UNDOING, upper, self._lowers, others, denials)
         overlays = [".", "/"] if machine else ["."]
         top = session.job.index.scope.directory
         watched = [child_of(top, folder) for folder in self._input_folders]
@@ -282,21 +284,27 @@ class ViewWay:
         variables = {**task.variables, "LEORONIC_WORKSPACE": shown, "PWD": shown}
         if is_callers:  # The directory is a mount, at which git would stop looking.
             variables.setdefault("GIT_DISCOVERY_ACROSS_FILESYSTEM", "1")
+        if self._is_whole:
+            variables.setdefault("TMPDIR", TEMPORARY)
         submitter = self._record.needs.submitter
-        # A change to what stays on this node could not be attributed to one task.
-        is_alone = bool(self._left_on_node.places)
-        followers = self._layers.tasks[1:] if self._layers and not is_alone else ()
+        followers = self._layers.tasks[1:] if self._layers else ()
         return task._replace(
             directory=scope.directory,
             command=_as_typed(self._record),
             variables=variables,
             view=view,
-            shares_mounts=self._session.job.shares_mounts,
+            is_result=self._is_result,
             followers=list(map(_as_typed, followers)),
             tools=dict(submitter.builds)
             if submitter and submitter.is_tools_only
             else (),
         )
+
+    def _is_result(self, path: str) -> bool:
+        scope = self._session.job.index.scope
+        is_outside = self._is_whole and scope.may_deliver(path)
+        is_collected = is_outside or is_within(path, scope.directory)
+        return is_collected and not (scope.is_cache(path) or is_within(path, TEMPORARY))
 
     # --- during and after the runs ----------------------------------------------------
 
@@ -308,7 +316,7 @@ class ViewWay:
         """Return where the run's files are while it is in progress."""
         layer = self._outside.workspace
         scope = self._session.job.index.scope
-        outside = OutsidePart(layer, self._lower_root, scope) if layer else None
+        outside = OutsidePart(self._outside, layer, scope) if layer else None
         return LiveFiles(self._directory, self._lowers, outside)
 
     async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
@@ -376,13 +384,8 @@ class ViewWay:
         if void is None and self._lent is not None and run.is_wanted:
             void = self._lent.void_of(run.record)
         void = void or view_limits.void_by_limit(run, self._way)
-        final = None
-        if void and void.kind in (Lack.NO_VIEW, Lack.DIRECT) and self._is_at_home:
-            void = view_limits.as_last_resort(void, run, self._session.job.index.scope)
-            if void.kind is Lack.VERSION:  # It may have moved a file here from outside.
-                run = run._replace(is_wanted=True)
-                final = void
-                void = None
+        if self._has_outgrown_home(run):
+            void = Void(Lack.DIRECT, "its results have no room beside the node")
         if run.may_lack_a_rename:
             run = run._replace(notes=[*run.notes, view_limits.INTERRUPTED])
         has_written = run.is_last or bool(run.folder)
@@ -394,32 +397,46 @@ class ViewWay:
                 void = self._lent.note_reads(run, written)
             if void:
                 return CollectedRun(void=void)
-            directory.notes += self._left_on_node.notes(
-                self._session.grant.get("node", "")
-            )
-            capture = directory.capture_at(workspace.path)
-            capture.root = self._outside.path
-            changes = self._changes(run, workspace) if has_written else _unchanged(run)
-            collected = directory.store(run, changes, capture)
+            return self._store(run, workspace, has_written)
         finally:
             if run.folder:
                 empty_directory(workspace.path)
-        return collected._replace(void=final or collected.void)
 
-    @property
-    def _is_at_home(self) -> bool:
-        """Whether the batch has had a view on the caller's own machine."""
-        return self._way is Way.LOCAL and bool(self._lowers)
+    def _store(
+        self, run: FinishedRun, workspace: WorkspaceDirectory, has_written: bool
+    ) -> CollectedRun:
+        directory = self._directory
+        changes = directory.changes(run, workspace) if has_written else None
+        changes = changes or _unchanged(run)
+        if changes is not None and run.is_last:
+            changes, void = self._with_outside(run, changes, workspace)
+            if void is not None:
+                return CollectedRun(void=void)
+        if changes is not None and run.writes is not None:
+            top = self._session.job.index.scope.directory
+            layers = workspace, self._outside.workspace
+            changes = with_writing(changes, run.writes, top, *layers)
+        capture = directory.capture_at(workspace.path)
+        capture.root = self._outside.path
+        return directory.store(run, changes, capture)
+
+    def _has_outgrown_home(self, run: FinishedRun) -> bool:
+        """Return whether a run has filled the node's disk with files for another."""
+        is_at_home = self._way is Way.LOCAL and self._session.job.caller.is_here
+        if not (run.has_lacked_room and run.is_last and is_at_home and self._is_whole):
+            return False
+        temporary = f"{self._directory.slot.folder}/tmp"
+        return self._outside.is_written or bool(os.listdir(temporary))
 
     def _read_layers(
         self, run: FinishedRun, workspace: WorkspaceDirectory
     ) -> Void | None:
-        """Complete the baseline of a workspace, and look at the writes outside."""
+        """Complete the baseline of a workspace."""
         given = self._layers.entries if self._layers else workspace.lent
         if self._layers is not None:
             workspace.originals = self._layers.originals
         try:
-            layer = DirectoryLayer(
+            layer = UpperLayer(
                 workspace.path,
                 self._lowers,
                 workspace.placed,
@@ -430,47 +447,40 @@ class ViewWay:
             if run.is_last:
                 lent = self._layers.lent if self._layers else workspace.lent
                 self._session.job.written.update(lent.keys() & layer.beneath.keys())
-            is_outside_read = run.is_last and self._way is Way.FULL
-            return self._read_outside(run.record) if is_outside_read else None
+            return None
         except OSError:
             return self._recorder.void or self._session.void_by_silence()
 
-    def _read_outside(self, record: Record) -> Void | None:
-        """Examine the writes outside the directory; most changes void the run."""
-        scope = self._session.job.index.scope
-        notes = self._directory.notes
-        layer = self._outside.read(self._lower_root, scope, record.needs.targets)
-        if layer.dropped:
-            paths = listed([scope.shown_path(path) for path in layer.dropped])
-            notes.append(f"what it wrote to {paths} was dropped")
-            self._has_dropped = True
-        void = void_by_partial(record, self._lower_root, scope, layer.changed)
-        if void or not layer.changed:
-            return void
-        changed = scope.shown_path(layer.changed)
-        return Void(Lack.HOME, f"it changes {changed}, which is outside the directory")
-
-    def _changes(
-        self, run: FinishedRun, workspace: WorkspaceDirectory
-    ) -> Changes | None:
-        """Return the changes that are to be delivered to the caller."""
-        changes = self._directory.changes(run, workspace)
-        given = run.record.needs.workspace
-        if changes is None or not run.is_last:
-            return changes
+    def _with_outside(
+        self, run: FinishedRun, changes: Changes, workspace: WorkspaceDirectory
+    ) -> tuple[Changes, Void | None]:
+        """Add the changes outside the directory; or say why the run is void."""
+        job = self._session.job
         old = [e for e in changes.entries if e.base and e.kind is not Kind.DIRECTORY]
         is_rewritten = (
             e.kind is Kind.FILE and e.inode is not InodeFate.NEW for e in old
         )
         if len(old) > 1 and any(is_rewritten):
-            self._session.job.rewrites_files = True
-        changes = self._outside.added_to(changes, workspace)
-        if self._has_dropped and given and given.mirror:
-            kept = _without_mirrored(changes.entries)
-            if kept != changes.entries:
-                self._directory.notes.append("so --mirror has removed nothing")
-                return changes._replace(entries=kept)
-        return changes
+            job.rewrites_files = True
+        try:
+            outside = self._outside.read(job.index.scope, workspace, job.is_local)
+        except OSError:
+            return changes, self._recorder.void or self._session.void_by_silence()
+        changes = joined(changes, outside.changes)
+        if outside.void or not undelivered.removes_files(run, changes):
+            return changes, outside.void
+        left = self._left_behind(run, outside)
+        return changes, undelivered.void_by_removal(run, changes, left)
+
+    def _left_behind(self, run: FinishedRun, outside: OutsideChanges) -> Void | None:
+        job = self._session.job
+        if not self._is_whole:
+            return undelivered.left_on_node(job, run.record)
+        if undelivered.first_file(f"{self._directory.slot.folder}/tmp"):
+            return Void(Lack.DIRECT, "TMPDIR")
+        if outside.dropped:
+            return Void(Lack.HOME, outside.dropped)
+        return None if job.is_local else undelivered.left_in_memory(run)
 
     def discard(self) -> None:
         """Stop building, and remove the workspace."""
@@ -500,9 +510,3 @@ def _direct_packages(scope: Scope) -> list[list[str]]:
         if is_within(path, top) and path.endswith("/site-packages")
     )
     return [["bind if there", path, "directory" + path[len(top) :]] for path in inside]
-
-
-def _without_mirrored(entries: list[Entry]) -> list[Entry]:
-    """Leave out the removals, except those within a repository that remains."""
-    gone = {"", *(entry.path for entry in entries if entry.kind is Kind.REMOVED)}
-    return [e for e in entries if e.path not in gone or root_of(e.path) not in gone]

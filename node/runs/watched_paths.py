@@ -1,7 +1,7 @@
 """What a run does to files that it writes without a delivery. May block.
 
 The files are looked at before and after the run, and their contents are never compared.
-At home, the journal remembers those that tasks have made. If the user has edited one
+The journal remembers those that tasks have made. If the user has edited one
 since, a later try of the task first makes a backup, as a delivery would.
 """
 
@@ -25,9 +25,7 @@ class ResultJournal(Protocol):
 
     def is_outside_result(self, path: str) -> bool: ...
     def was_outside_result(self, path: str) -> bool: ...
-    def note_outside_result(
-        self, path: str, status: os.stat_result, is_delivered: bool
-    ) -> None: ...
+    def note_outside_result(self, path: str, status: os.stat_result) -> None: ...
 
 
 class WatchedPaths:
@@ -42,12 +40,10 @@ class WatchedPaths:
         self._unclaimed: set[str] = set()  # those that had no file of the user's
         self._backups: dict[str, str] = {}
 
-    def look(self, paths: Iterable[str], is_at_home: bool, is_repeat: bool) -> None:
+    def look(self, paths: Iterable[str], is_repeat: bool) -> None:
         """Before a run: take in some paths. Raises OSError if a backup fails."""
         for path in paths:
             status = self.before[path] = self.status_at(path)
-            if not is_at_home:
-                continue
             if status is None or self._journal.is_outside_result(path):
                 self._unclaimed.add(path)
             elif is_repeat and stat.S_ISREG(status.st_mode):
@@ -90,7 +86,7 @@ class WatchedPaths:
             if not is_unclaimed or has_stamp(now, stamp_of(before)):
                 return DirectWrite.NONE
         if is_unclaimed:
-            self._journal.note_outside_result(path, now, is_delivered=False)
+            self._journal.note_outside_result(path, now)
         return DirectWrite.CREATED if before is None else DirectWrite.REWRITTEN
 
     def has_changed(self, path: str) -> bool:

@@ -25,9 +25,6 @@ from records.compat import NamedTuple
 from records.submitter import Submitter
 
 FIELDS_OF_FORMAT_4 = 11  # of a scope
-WATCHED_MAX = 20  # paths that a node looks at after each run; a sample tells the user
-
-
 ROWS_MAX = 10_000  # whose text is remembered, since the next call has mostly the same
 ROWS_AT_ONCE = 200  # Encoding so many takes about 0.1 MiB.
 
@@ -52,9 +49,8 @@ class Scope(NamedTuple):
     unignored: Sequence[str]  # named directories that were too large to be sent
     consent: Consent | None = None  # None in a scope of version 1.3
     own: Sequence[str] = ()  # the user's folders among the system's, as /opt/proj is
-    # The paths outside the directory that appear in the job's code, and the `named`
-    # ones in /tmp. Being listed here does not entitle the job to read a path. The value
-    # is likeness.place_of for a file, "/" for a folder, and '' for anything else.
+    # The paths outside the directory that appear in the job's code, as keys. Being
+    # listed here does not entitle the job to read a path.
     spelled: Mapping[str, str] = {}
     caseless: Sequence[str] = ()  # folders on disks that ignore the case of names
     is_in_git: bool = False  # The directory is in a working tree.
@@ -91,10 +87,27 @@ class Scope(NamedTuple):
         is_installed = self.is_program(path) and not places.is_within(path, "/var")
         return not (is_installed or self.is_cache(path))
 
-    def scratch_in_code(self) -> list[str]:
-        """Return paths in /tmp that only code spells out. The add warns of others."""
-        scratch = (p for p in self.spelled if places.is_within_any(p, places.SCRATCH))
-        return sorted(set(scratch).difference(self.named, self.written))[:WATCHED_MAX]
+    def is_nodes(self, path: str) -> bool:
+        """Return whether a path is one of which each machine has its own."""
+        callers = self.directory, *self.mounts
+        return places.is_nodes(path) and not places.is_within_any(path, callers)
+
+    def installed_folders(self) -> list[str]:
+        """Return where programs are installed, apart from the system's folders."""
+        own = (prefix for prefix in self.prefixes if not self.is_system(prefix))
+        return [
+            f"{prefix}/{name}" for prefix in own for name in places.INSTALLED_FOLDERS
+        ]
+
+    def may_deliver(self, path: str) -> bool:
+        """Return whether a result may change a path outside the directory.
+
+        An installation may not arrive so, since running programs would see a half.
+        """
+        if places.is_within(path, self.directory) or self.is_nodes(path):
+            return False
+        is_installed = places.is_within_any(path, self.installed_folders())
+        return not (is_installed or self.is_system(path))
 
     def shown_path(self, path: str) -> str:
         """Return a path as a message names it."""

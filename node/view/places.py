@@ -7,30 +7,37 @@ from typing import Iterable, Iterator
 
 from node.workspace.cache_names import OF_TOOLS
 
-# Always the node's, as far as it has them.
-NODES_FOLDERS = ("/dev", "/proc", "/sys", "/run", "/tmp", "/var/tmp")
+# Always the node's, except for the caller's disks that are mounted there.
+NODES_FOLDERS = ("/dev", "/proc", "/sys", "/run")
 NODES_FILES = ("/etc/resolv.conf", "/etc/hosts")
-SCRATCH, REMOVABLE = ("/tmp", "/var/tmp"), "/run/media"  # within those
+DESKTOP_SOCKETS = ("/tmp/.X11-unix", "/tmp/.ICE-unix")
+SCRATCH = ("/tmp", "/var/tmp")
 NAME_CACHE = "/run/nscd"
-HOLDERS_OF_DATA = ("/mnt", "/media", "/srv")  # each folder in these is a data folder
+OURS = "/.leoronic"  # in a view of the whole tree; no listing shows it
+TEMPORARY = f"{OURS}/tmp"  # a run's own TMPDIR there
 SYSTEM_STATE = ("/etc", "/var")  # The system rewrites files there at any time.
-HOMES = ("/home", "/root", "/Users")
 
+_USERS_DISKS = re.compile(r"/run/(?:media|user/\d+/gvfs)(?=/|\Z)")
 _SYSTEM = re.compile(
-    r"/(?:usr|lib\w*|s?bin|opt|etc|var|boot|snap|nix|gnu)(?:/.*)?", re.DOTALL
+    r"/(?:usr|lib\w*|s?bin|opt|etc|var(?!/tmp(?:/|\Z))|boot|snap|nix|gnu)(?:/.*)?",
+    re.DOTALL,
 )
-# Tools write these unasked, and do without them: caches, logs and histories.
+# Programs write these unasked, and do without them. What a task writes there on another
+# machine is dropped. Each is a path in the home directory.
+_CACHES = r"""\.cache \.texlive\d* \.npm \.node-gyp \.ccache \.nv \.fontconfig \.java
+    \.matplotlib \.parallel/tmp \.cargo/\.(?:global|package)-cache[-\w]* \.thumbnails"""
+_HISTORIES = r"""\.(?:python|sqlite|gnuplot|node_repl|bash)_history \.octave_hist \.rnd
+    \.wget-hsts \.lesshst \.viminfo \.ipython \.local/state/lesshst
+    \.local/share/(?:recently-used\.xbel[.\w]*|octave/history|gegl-[0-9.]+|vlc)"""
+_SETTINGS = r"""\.dbus \.pki \.config/(?:libreoffice|inkscape|GIMP|blender|vlc|calibre)
+    \.config/(?:dconf|pulse|matplotlib|enchant|procps|go/telemetry|QtProject\.conf)"""
 _CACHE_IN_HOME = re.compile(
-    r"/\.(?:cache|texlive\d*|npm|node-gyp|ccache|nv|fontconfig|wget-hsts|lesshst"
-    r"|viminfo|(?:python|sqlite|gnuplot|node_repl)_history|octave_hist)(?=/|\Z)"
+    r"/(?:%s)(?=/|\Z)" % "|".join(f"{_CACHES} {_HISTORIES} {_SETTINGS}".split())
 )
-# Python's tools write these at a project's top, which may be above the directory.
-_CACHE = re.compile(rf"(?:^/var/cache|/{OF_TOOLS})(?=/|\Z)")
-
-_INSTALLED = re.compile(
-    r"/usr/local/|(?:/usr|/opt/[^/]+|~/\.[^/]+)"
-    r"/(?:s?bin|lib(?:64|exec)?|include|share/man)/"
-)
+# Python's tools write these at a project's top, which may be above the directory. Each
+# Java machine offers its counters to monitors in /tmp, whatever TMPDIR says.
+_CACHE = re.compile(rf"(?:^/var/cache|^/tmp/hsperfdata_[^/]+|/{OF_TOOLS})(?=/|\Z)")
+INSTALLED_FOLDERS = "bin", "sbin", "lib", "lib64", "libexec", "include"  # of a prefix
 
 # Programs look into these folders of ~/.cache unasked, and do without them.
 _DISPENSABLE = re.compile(
@@ -51,7 +58,7 @@ def is_within_any(path: str, tops: Iterable[str]) -> bool:
 
 def is_nodes(path: str) -> bool:
     """Return whether a path is in a folder of which each machine has its own."""
-    return is_within_any(path, NODES_FOLDERS) and not is_within(path, REMOVABLE)
+    return is_within_any(path, NODES_FOLDERS) and not _USERS_DISKS.match(path)
 
 
 def child_of(directory: str, name: str) -> str:
@@ -74,12 +81,6 @@ def is_system(path: str) -> bool:
 def is_hidden_in(path: str, home: str) -> bool:
     """Return whether a path is within a hidden name directly in a home directory."""
     return path.startswith(home.rstrip("/") + "/.")
-
-
-def is_installation(path: str, home: str) -> bool:
-    """Return whether a path is where `make install` and the like put their files."""
-    rest = "~" + path[len(home.rstrip("/")) :] if is_hidden_in(path, home) else path
-    return _INSTALLED.match(rest) is not None and "/__pycache__/" not in rest
 
 
 def cache_around(path: str, home: str) -> str:

@@ -79,7 +79,6 @@ class BeginAnswer(TypedDict):
 
     waited: float  # the seconds for which the server has waited for the caller so far
     steps: Sequence[Sequence[str]]  # see MountPlan
-    staying: Mapping[str, str]  # see MountPlan
     directory: str  # where the mirror of the job's directory is mounted
     machine: str  # where the mirror of the caller's machine is mounted, or ''
     denials: str  # a file that grows by one byte with each denial; see undoing.py

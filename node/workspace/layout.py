@@ -18,6 +18,7 @@ from node.contents.manifest import (
     Kind,
     Manifest,
     Reach,
+    Writing,
     parents,
 )
 from node.workspace.cache_names import is_cache
@@ -56,6 +57,7 @@ class Layout:
     def __init__(self, previous: Layout | None = None) -> None:
         self.items: dict[str, Item] = {}
         self.notes: list[str] = []  # for the user
+        self.conflicts: list[str] = []  # files that several earlier tasks have written
         self.is_confined = False  # it has links that an untrusted node made
         # All results of earlier tasks, by path. Other layouts may have the same object.
         self.earlier: dict[str, Entry] = NO_RESULTS.latest
@@ -155,9 +157,7 @@ class Layout:
             paths = wanted.union(above, superseded, names.parents)
         conflicts = self._apply(results.writes_at(paths - newer), wanted, names)
         self._confine(results.confined)
-        if conflicts:
-            shown = listed(sorted(conflicts))
-            self.notes.append(f"several earlier tasks wrote {shown}: it got the last")
+        self.conflicts = sorted(conflicts)
 
     def _apply(
         self, writes: Iterable[EarlierWrite], wanted: set[str], names: Names
@@ -172,7 +172,9 @@ class Layout:
             if not (path in wanted or path in self.items or leads_to_named):
                 continue
             if entry.kind is Kind.FILE:
-                if written.get(path, entry.base) != entry.base and not is_cache(path):
+                before = written.get(path, entry.base)
+                is_same = before == entry.digest and entry.writing is Writing.PLAIN
+                if before != entry.base and not (is_same or is_cache(path)):
                     conflicts.add(path)
                 written[path] = entry.digest
             self._put(self._as_input(item))

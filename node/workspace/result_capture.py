@@ -22,7 +22,7 @@ from fnmatch import fnmatchcase
 from typing import Iterable, Iterator, Sequence
 
 from node.contents.content_store import SMALL_OUTPUT_BYTES, ContentStore
-from node.contents.delivery_notes import listed
+from node.contents.delivery_notes import abridged, listed
 from node.contents.filesystem import OVERFLOW_PREFIX, set_mode
 from node.contents.hashing import digest_of, digest_of_all, pieces_of
 from node.contents.manifest import (
@@ -132,6 +132,16 @@ class ResultCapture:
                         paths.setdefault(loss, []).append(path)
         return [loss.format(listed(each)) for loss, each in paths.items()]
 
+    def first_unkept(self, changes: Changes, patterns: Sequence[str]) -> str:
+        """Say what a run has made that no result can have, or return ''."""
+        for path, status in changes.present.items():
+            if _matches(path, patterns) and not root_of(path):
+                with suppress(OSError):
+                    what = _unkept(self._full(path), status)
+                    if what:
+                        return f"it makes {what}, {abridged(path)}"
+        return ""
+
     def _read(self, entry: Entry) -> Iterable[bytes]:
         return pieces_of(self._full(entry.path)) if entry.size else ()
 
@@ -201,6 +211,23 @@ class ResultCapture:
         return digest
 
 
+def _unkept(path: str, status: os.stat_result) -> str:
+    """A socket is left out, since it is of no use once its server has ended."""
+    mode = status.st_mode
+    if stat.S_ISFIFO(mode) or stat.S_ISCHR(mode) or stat.S_ISBLK(mode):
+        return "a special file"
+    if not stat.S_ISREG(mode):
+        return ""
+    if status.st_nlink > 1:
+        return "a hard link"
+    if mode & (stat.S_ISUID | stat.S_ISGID):
+        return "a set-id file"
+    names = (
+        name for name in os.listxattr(path) if not name.startswith("user.overlay.")
+    )
+    return "an extended attribute" if any(n.startswith("user.") for n in names) else ""
+
+
 def _losses_of(path: str) -> Iterator[str]:
     status = os.lstat(path)
     bits = status.st_mode & 0o7000
@@ -236,8 +263,11 @@ def _chosen(entries: Sequence[Entry], patterns: Sequence[str]) -> list[Entry]:
 
 
 def _matches(path: str, patterns: Sequence[str]) -> bool:
-    """Return whether a pattern matches a path, its last part or one of its parents."""
-    if patterns == EVERYTHING:
+    """Return whether a pattern matches a path, its last part or one of its parents.
+
+    The patterns choose only within the directory.
+    """
+    if patterns == EVERYTHING or path.startswith("/"):
         return True
     names = (path, os.path.basename(path), *parents(path))
     return any(
@@ -256,6 +286,7 @@ def _omissions(
         yield f"{listed(special)} stayed behind: only files and links can come back"
     if patterns != EVERYTHING and is_whole:
         made = [e.path for e in changes.entries if e.kind is not Kind.REMOVED]
+        made = [path.lstrip("/") for path in made]
         for pattern in patterns:
             if not any(_matches(path, [pattern]) for path in made):
                 note = f"--results {pattern} matches nothing that the task wrote"

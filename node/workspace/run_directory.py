@@ -5,15 +5,17 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 from functools import partial
-from typing import Callable, Iterable, TypeVar
+from typing import Callable, Iterable, Sequence, TypeVar
 
 import conditions
 from leoronic.shared.handover import WAY_VARIABLE
 from leoronic.shared.tree import as_task_sees
 from node.contents.content_store import ContentStore
+from node.contents.delivery_notes import listed
 from node.contents.manifest import BadManifest, Entry, InodeFate, Item, Kind
 from node.errors import FileChanged, words
 from node.running.interfaces import CollectedRun, FinishedRun, GrantedRun, PreparedRun
+from node.workspace.cache_names import is_cache
 from node.workspace.changes import Changes
 from node.workspace.copies import run_name
 from node.workspace.earlier_results import ReceivedResults
@@ -29,7 +31,13 @@ from records.ended import INPUT_CHANGED, OUT_OF_ROOM, RESULT_CHANGED, Lack, Void
 from records.needs import Needs, Workspace
 from records.record import Record
 from records.submitter import NEARBY_NAME
-from records.ways import Way, asks_for_nodes_programs, needs_callers_programs
+from records.ways import (
+    Way,
+    asks_for_nodes_programs,
+    is_exact,
+    needs_callers_programs,
+    removes_at_home,
+)
 
 T = TypeVar("T")
 
@@ -93,6 +101,7 @@ class RunDirectory:
             self._kind = self._inner = f"{ROOT}/{path.strip('/')}".rstrip("/")
         self._is_taken = self._is_discarded = self._is_confined = False
         self._may_be_reused = False
+        self._void: Void | None = None  # what `fill` is to return
         self._nearby = ""  # the digest of `Needs.nearby`, once it has been fetched
         self._changes: Changes | None = None  # of the workspace, once they are known
 
@@ -172,7 +181,19 @@ class RunDirectory:
             raise
         finally:
             self._release_fetched()
-        return None
+        return self._void
+
+    def need_delivered(self, why: str) -> bool:
+        """Void the run if only a direct one could see what earlier tasks have left."""
+        if is_exact(self.record.needs):
+            self._void = Void(Lack.DIRECT, why)
+        return self._void is not None
+
+    def note_conflicts(self, paths: Sequence[str]) -> None:
+        """Learn of files that several earlier tasks have written."""
+        why = f"several earlier tasks wrote {listed(paths)}"
+        if paths and not self.need_delivered(why):
+            self.notes.append(f"{why}: it got the last")
 
     def _not_in_place(self, items: list[Item]) -> list[Item]:
         """In the thread: return the items that have to come from the store."""
@@ -199,14 +220,14 @@ class RunDirectory:
         read = self.slots.read_manifest
         inputs = [(read(layer.manifest), layer.only) for layer in named_layers(needs)]
         listing = needs.file(NEARBY_NAME)
-        listed = NO_MANIFEST
+        nearby = NO_MANIFEST
         if self._nearby:  # The first is laid out only once for a job.
-            nearby = read(self._nearby)
-            is_larger = all(len(nearby.entries) > len(m.entries) for m, _ in inputs[:1])
-            inputs.insert(0 if is_larger else 1, (nearby, ()))
+            files = read(self._nearby)
+            is_larger = all(len(files.entries) > len(m.entries) for m, _ in inputs[:1])
+            inputs.insert(0 if is_larger else 1, (files, ()))
         elif listing and received is not None:  # One may be newer than a result.
-            listed = read(listing.digest)
-            inputs.append((listed, ()))
+            nearby = read(listing.digest)
+            inputs.append((nearby, ()))
         for manifest, only in inputs:
             layout.add_inputs(manifest, only)
         if needs.submitter:
@@ -215,7 +236,8 @@ class RunDirectory:
         if received is not None and needs.workspace is not None:
             named = () if self.takes_all_results else needs.workspace.named
             layout.add_results(received.results, named, int(self.record.added * 1e9))
-        layout.drop_files_of(listed)
+            self.note_conflicts(layout.conflicts)
+        layout.drop_files_of(nearby)
         return layout
 
     def claim(self) -> bool:
@@ -253,7 +275,12 @@ class RunDirectory:
         variables = dict(task.variables)
         if self._monitors_itself:
             variables[WAY_VARIABLE] = self._way.value
-        return task._replace(variables=variables, stray_path=self._stray_path)
+        own = f"/{os.path.basename(self.slot.folder)}/"
+        return task._replace(
+            variables=variables,
+            stray_path=self._stray_path,
+            is_result=lambda path: own in path and not is_cache(path),
+        )
 
     @property
     def _stray_path(self) -> str:
@@ -339,7 +366,9 @@ class RunDirectory:
             self._changes = None  # So the workspace is not used again.
             return CollectedRun(void=Void(Lack.REAL_PATH, USED_ABOVE))
         patterns = conditions.split_list(run.record.needs.results or "")
-        if changes is None or not patterns:
+        if changes is None:
+            return CollectedRun()
+        if not (patterns or any(entry.path[0] == "/" for entry in changes.entries)):
             return CollectedRun()
         if self._freed_bytes(changes) in run.now_free:
             return CollectedRun(void=Void(Lack.ROOM, OUT_OF_ROOM))
@@ -350,6 +379,11 @@ class RunDirectory:
         if path:
             void = Void(Lack.REAL_PATH, f"{path} contains the path of its directory")
             return CollectedRun(void=void)
+        needs = run.record.needs
+        if run.has_succeeded and is_exact(needs):
+            unkept = capture.first_unkept(changes, patterns)
+            if unkept:
+                return CollectedRun(void=Void(Lack.DIRECT, unkept))
         notes = [*self.notes, *run.notes]
         try:
             result = capture.store(changes, patterns, notes, self._is_confined)
@@ -364,8 +398,8 @@ class RunDirectory:
     def _removed_bytes(self, run: FinishedRun, changes: Changes) -> int | None:
         """Return the size of the files that a delivery would remove, if any."""
         removes = any(entry.kind is Kind.REMOVED for entry in changes.entries)
-        given = run.record.needs.workspace
-        return changes.gone_bytes if removes and given and given.mirror else None
+        is_applied = removes and removes_at_home(run.record.needs)
+        return changes.gone_bytes if is_applied else None
 
     def _freed_bytes(self, changes: Changes) -> int:
         """Return the size of the workspace's inputs that were removed or replaced."""

@@ -154,10 +154,17 @@ class JobIndex:
         self.open: dict[JobId, OpenTasks] = {}  # only jobs that have unfinished tasks
         self._queue = queue
         self._newest: dict[str, _NewestTry] = {}  # by root, if it has retries
+        self._arriving: dict[str, set[str]] = {}  # keys, by label
 
     def open_of(self, label: str) -> OpenTasks | None:
         """Return the unfinished tasks with a label, if there are any."""
         return self.open.get((label, "", ""))
+
+    def is_changing_files(self, label: str) -> bool:
+        """Return whether a task of a job is running, or has results on their way."""
+        tasks = self.open_of(label)
+        started = tasks.with_runs.values() if tasks else ()
+        return label in self._arriving or any(task.living() for task in started)
 
     def samples(self) -> Iterator[Record]:
         """Yield the samples of all jobs."""
@@ -184,8 +191,17 @@ class JobIndex:
             job.ended.sort(key=ended_at)
             job.failed = {k: job.failed[k] for k in sorted(job.failed, key=ended_at)}
 
+    def _follow_results(self, record: Record, is_gone: bool) -> None:
+        if record.may_arrive and not is_gone:
+            self._arriving.setdefault(record.label, set()).add(record.key)
+        elif record.key in self._arriving.get(record.label, ()):
+            self._arriving[record.label].remove(record.key)
+            if not self._arriving[record.label]:
+                del self._arriving[record.label]
+
     def on_change(self, record: Record, old: State | None, new: State | None) -> None:
         """Follow one change of the queue."""
+        self._follow_results(record, is_gone=new is None)
         if old in UNFINISHED or new in UNFINISHED:
             job = job_id(record)
             tasks = self.open.get(job) or self.open.setdefault(

@@ -108,22 +108,18 @@ def verdict_on(end: Ended, needs: Needs, offer: Offer, grant: Detail) -> RunDeci
         return RunDecision(evidence, is_repeated=True)
     if not end.exit or submitter.is_at(machine, offer["site"]):
         return RunDecision()
-    if why_unchecked(needs, submitter, bool(end.connected), bool(end.wrote)):
+    if why_unchecked(needs, submitter, bool(end.connected)):
         return RunDecision()
     return RunDecision(Evidence(sign=SUSPECT, blame=runs_on(machine)))
 
 
-def why_unchecked(
-    needs: Needs, submitter: Submitter, has_connected: bool, has_written: bool
-) -> str:
+def why_unchecked(needs: Needs, submitter: Submitter, has_connected: bool) -> str:
     """Say why a failure on another machine counts as it is, or return ''."""
     if asks_for_nodes_programs(needs, submitter) or submitter.is_for_one_machine:
         return "the task asks for that machine's programs"
     if not submitter.may_repeat:
         return "it has --retries 0"
-    if has_connected:
-        return "it had connected to a server"
-    return "it had written to a shared disk" if has_written else ""
+    return "it had connected to a server" if has_connected else ""
 
 
 def _why_final(

@@ -48,7 +48,7 @@ from records.needs import Needs
 from records.record import Record
 from records.submitter import shown_requirements
 from records.units import format_duration, format_size
-from records.ways import Way, was_cut_off_at_home
+from records.ways import Way
 
 LEASES_MAX = 2  # after so many expired leases, a task avoids borrowed nodes
 ALIKE = 0.9  # machines with the same memory modules report slightly different sizes
@@ -210,17 +210,6 @@ def _has_no_files(pairing: Pairing) -> bool:
 def _is_refused(pairing: Pairing) -> bool:
     refusal = pairing.worker.refused.get(pairing.record.key)
     return refusal is not None and refusal.until > pairing.now
-
-
-def _returns_home(pairing: Pairing) -> bool:
-    """Return whether a task is left to its caller's machine, where it was cut off."""
-    record = pairing.record
-    home = pairing.context.caller_of(record)
-    if home is None or pairing.is_at_home or home.draining or home.paused:
-        return False
-    if not was_cut_off_at_home(record) or record.has_run_out_of_memory():
-        return False
-    return Pairing(pairing.context, home, record, pairing.now).passes(FIT)
 
 
 def _refusal(pairing: Pairing) -> str:
@@ -520,11 +509,6 @@ HISTORY = (
     Rule(
         lambda p: p.worker.awaits and _awaited_files(p),
         _awaited_files,
-        covers_group=_never,
-    ),
-    Rule(
-        lambda p: p.record.runs and _returns_home(p),
-        lambda p: f"{p.record.adder} may have a partial result, and is to replace it",
         covers_group=_never,
     ),
     Rule(_is_refused, _refusal, covers_group=_never),

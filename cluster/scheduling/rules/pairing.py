@@ -11,6 +11,7 @@ from cluster.contents.inventory import Inventory
 from cluster.contents.traces import Traces
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.jobs.findings import Verdicts
+from cluster.scheduling.jobs.job_index import JobIndex
 from cluster.scheduling.jobs.peaks import Peaks
 from cluster.scheduling.jobs.speeds import Speeds
 from cluster.scheduling.rules.preferring import Preferences
@@ -34,6 +35,7 @@ class RuleContext(Protocol):
     disks: DiskDemand
     inputs: InputDemand
     inventory: Inventory
+    jobs: JobIndex
     groups: WaitingGroups
     peaks: Peaks
     preferences: Preferences

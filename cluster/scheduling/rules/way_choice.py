@@ -56,8 +56,14 @@ def choose_way(
         return choice
     if INDIRECT in restrictions.avoided:
         return DIRECT
-    lacked = choice.way is Way.PLAIN and lacked_by_copy(submitter, restrictions)
-    return WayChoice(Way.DIRECT, f"a copy would lack {lacked}") if lacked else choice
+    if choice.way is not Way.PLAIN:
+        return choice
+    lacked = lacked_by_copy(submitter, restrictions)
+    if lacked:
+        return WayChoice(Way.DIRECT, f"a copy would lack {lacked}")
+    if submitter.outside and not asks_for_nodes_programs(needs, submitter):
+        return WayChoice(Way.DIRECT, "it may write outside the directory")
+    return choice
 
 
 def lacked_by_copy(submitter: Submitter, restrictions: Restrictions) -> str:

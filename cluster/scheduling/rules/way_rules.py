@@ -8,7 +8,7 @@ from __future__ import annotations
 from cluster.scheduling.jobs.verdicts import ELSEWHERE, INDIRECT
 from cluster.scheduling.rules.pairing import Pairing
 from cluster.scheduling.rules.way_choice import CALLER_IS_AWAY, UNLISTED, lacked_by_copy
-from records.record import FILES, Record
+from records.record import FILES
 from records.submitter import SIDE_BY_SIDE, Submitter
 from records.ways import (
     Way,
@@ -46,11 +46,12 @@ def awaits_direct_turn(pairing: Pairing) -> str:
     if submitter is None or pairing.choice.way is not Way.DIRECT:
         return ""
     earlier = pairing.context.chains.undelivered_before(record)
-    if earlier is not None and _may_arrive(earlier):
+    if earlier is not None and earlier.may_arrive:
         return "it runs directly, and the results of earlier tasks have not arrived"
     if submitter.direct == SIDE_BY_SIDE or not record.label:
         return ""
-    is_busy = any(task.label == record.label for task in pairing.worker.runs.values())
+    # A result that arrived during the run could overwrite what that has written.
+    is_busy = pairing.context.jobs.is_changing_files(record.label)
     return "its job runs directly, one task at a time" if is_busy else ""
 
 
@@ -59,16 +60,11 @@ def lacks_earlier_result(pairing: Pairing) -> str:
     if pairing.choice.way is not Way.DIRECT:
         return ""
     earlier = pairing.context.chains.undelivered_before(pairing.record)
-    if earlier is None or _may_arrive(earlier):
+    if earlier is None or earlier.may_arrive:
         return ""
     return (
         f"it has to run directly, but the results of {earlier.shown} have not arrived"
     )
-
-
-def _may_arrive(task: Record) -> bool:
-    """Return whether a task's results are delivered without the user's help."""
-    return bool(task.home) and (task.awaits_disk or not task.delivery_error)
 
 
 def other_programs(pairing: Pairing) -> str:

@@ -121,7 +121,10 @@ class Exposure:
 def is_wide(path: str, home: str) -> bool:
     """Return whether a directory has much that a job in it has nothing to do with."""
     path = as_task_sees(path)
-    return places.is_within(home, path) or path in places.NODES_FOLDERS
+    return places.is_within(home, path) or path in (
+        *places.NODES_FOLDERS,
+        *places.SCRATCH,
+    )
 
 
 def _identity(path: str) -> tuple[int, int]:

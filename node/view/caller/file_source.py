@@ -541,7 +541,10 @@ class FileSource:
             raise Denied(SET_ID, path)
         if not (requester.is_at_home or self._exposure.may_read(path, real, status)):
             raise Denied(WITHHELD, path)
-        if self._has_changed(requester, path, row) and self._scope.is_data(real):
+        is_pinned = places.is_within(real, self._scope.directory) or (
+            self._scope.is_data(real) and not requester.is_at_home
+        )
+        if is_pinned and self._has_changed(requester, path, row):
             raise Denied(CHANGED, path)
         return source
 

@@ -28,7 +28,6 @@ from node.contents.filesystem import write_all
 from node.kernel.mounts import mount_sources
 from node.program import ON_PATH
 from node.remembered import Remembered
-from node.software.likeness import place_of
 from node.view import places
 from node.view.caller.added_names import TOP, AddedNames, is_ours, read_names
 from node.view.caller.exposure import is_wide
@@ -55,6 +54,8 @@ KEY_BYTES = 32
 _key_lock = threading.Lock()  # A node's first adds may come at the same time.
 _VERSION = attrgetter(*"st_mode st_size st_mtime_ns st_ctime_ns st_ino st_dev".split())
 _plain_folders: Remembered[Folder] = Remembered(2 * ENTRIES_MAX)  # by absolute path
+OF_THE_SYSTEM = """tmpfs ramfs devtmpfs proc sysfs cgroup cgroup2 nsfs overlay squashfs
+    autofs rpc_pipefs fuse.portal fuse.lxcfs""".split()  # kinds of mounts below /run
 MODULE_VARIABLES = (
     "PYTHONPATH PERL5LIB R_LIBS R_LIBS_USER RUBYLIB NODE_PATH LD_LIBRARY_PATH "
     "VIRTUAL_ENV CONDA_PREFIX".split()
@@ -205,6 +206,7 @@ def make_index(
     own = _own_folders(tree.top, home, named, sources)
     prefixes = sorted(set(_prefixes(environ, home)))
     opened = [*claims.consent.opened, *filter(_is_all_private, prefixes)]
+    in_code = islice(expanded(claims.spelled, tree.top, home), NAMED_MAX)
     withheld = dict(walk.withheld())
     scope = Scope(
         directory=tree.top,
@@ -220,9 +222,7 @@ def make_index(
         unignored=sorted(os.path.normpath(tree.full(p)) for p in claims.unignored),
         consent=claims.consent._replace(opened=opened),
         own=own,
-        spelled=_spelled(
-            expanded(claims.spelled, tree.top, home), present, tree.top, sources
-        ),
+        spelled={p: "" for p in sorted(in_code) if not places.is_within(p, tree.top)},
         caseless=_caseless([tree.top, *sorted(set(map(os.path.dirname, present)))]),
         is_in_git=any(os.path.exists(f"{f}/.git") for f in places.descent(tree.top)),
     )
@@ -247,26 +247,14 @@ def _data_mounts(sources: Mapping[str, str], own: list[str]) -> dict[str, str]:
     return {
         point: source
         for point, source in sources.items()
-        if point != "/" and not places.is_nodes(point)
+        if point != "/" and (not places.is_nodes(point) or _is_disk(point, source))
         if not places.is_system(point) or places.is_within_any(point, own)
     }
 
 
-def _spelled(
-    in_code: Iterable[str], named: Iterable[str], top: str, sources: Mapping[str, str]
-) -> dict[str, str]:
-    """Return Scope.spelled. In /tmp, empty files and folders are each node's own."""
-    scratch = (path for path in named if places.is_within_any(path, places.SCRATCH))
-    spelled = {}
-    for path in (*islice(in_code, NAMED_MAX), *scratch):
-        if not places.is_within(path, top):
-            row = row_at(path)
-            spelled[path] = ""
-            if row is not None and row.is_file and row.size:
-                spelled[path] = place_of(path, sources)
-            elif row is not None and row.is_directory and not places.is_nodes(path):
-                spelled[path] = "/"
-    return dict(sorted(spelled.items()))
+def _is_disk(point: str, source: str) -> bool:
+    """Return whether a mount in one of each machine's own folders has a user's data."""
+    return point.startswith("/run/") and source.split()[0] not in OF_THE_SYSTEM
 
 
 def _caseless(folders: list[str]) -> list[str]:

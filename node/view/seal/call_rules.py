@@ -294,6 +294,7 @@ RULES: dict[str, Callable[[HeldCall], None]] = {
     "fchmod fchown fchown32 fsetxattr fremovexattr": (
         lambda c: c.files.alter(c.opened())
     ),
+    "ftruncate ftruncate64": lambda c: None,  # It was allowed to open that file.
     "flock ioctl": lambda c: c.files.control(c.opened()),
     "fcntl fcntl64": _fcntl,
     "io_uring_setup": _refuse,  # Many systems switch it off.

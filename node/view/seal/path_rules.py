@@ -16,7 +16,7 @@ import re
 import stat
 from typing import NamedTuple, Sequence
 
-from node.view.places import SCRATCH, descent, is_hidden_in, is_nodes
+from node.view.places import SCRATCH, descent, is_hidden_in, is_nodes, is_within_any
 from node.view.seal.own_processes import is_own_process
 from node.workspace.cache_names import is_bytecode
 
@@ -215,7 +215,7 @@ class PathRules:
         path, status, _ = target
         if status is not None and (path in self._on_the_way or self.is_own(path)):
             return
-        if status is None or is_nodes(path):
+        if status is None or is_nodes(path) or is_within_any(path, SCRATCH):
             self.create(target, mode)
         else:
             self.list_folder(target)

@@ -24,6 +24,7 @@ from node.kernel.rename_filter import (
     listen,
     remove,
 )
+from node.kernel.write_log import WRITING, WriteLog
 from node.view.places import (
     NAME_CACHE,
     SCRATCH,
@@ -65,6 +66,7 @@ class Seal(Renamer):
         self._has_begun = threading.Event()
         self._next_number: int | None = None
         self._signals = Interruptions()
+        self._writes = WriteLog()
         self._is_renaming = False  # Such a call must not be repeated.
         super().__init__()
         self._top = _new_folder(self._plan.directory)
@@ -109,6 +111,10 @@ class Seal(Renamer):
                 os.mkdir(work)
                 overlay(path, upper, work, path)
                 yield path
+
+    def take_writes(self) -> list[str]:
+        """After the task: return the parent's reply about its files."""
+        return [self._writes.take()]
 
     def end(self) -> list[str]:
         """After the task: return the parent's replies about it."""
@@ -178,6 +184,8 @@ class Seal(Renamer):
             self._drop("breach", f"its system call {name} could not be examined")
         if self._is_over.is_set():
             return
+        if name in WRITING:
+            self._writes.note(name, pid, words)
         if name.startswith("rename"):
             self._is_renaming = True
             super()._answer(number, pid, call, kind, *words)

@@ -99,7 +99,7 @@ class Mirror:
     def _pin(self, path: str, row: FileRow) -> None:
         scope = self.source.scope
         cost = row.size + FILE_BYTES
-        if scope.is_system(path) and not (scope.is_data(path) or places.is_nodes(path)):
+        if scope.is_system(path) and not scope.is_data(path):
             if row.mode & stat.S_IROTH and 2 * cost <= self._pinning_room:
                 with suppress(Denied):  # That counts only if a task reads it.
                     self._pinned[path] = self.read(path, row, 0, row.size)
@@ -144,9 +144,8 @@ class Mirror:
         row = self._salted(path, self.reads.successors.get(path, row))
         if self._needs_approval(path, row):
             self.chunks.await_approval(path, row)
-        data = (
-            self._read_directly(path, row, offset, end) if self.source.is_local else b""
-        )
+        is_here = self.source.is_local or places.is_within_any(path, self.source.shares)
+        data = self._read_directly(path, row, offset, end) if is_here else b""
         if not data:
             data = self._read_pages(path, row, offset, end)
         self.reads.note_bytes(path, row, offset, data)

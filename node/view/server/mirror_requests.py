@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Callable
+from typing import Callable, Sequence
 
 from node.view.directory_index import Scope
 from node.view.entries import AWAY, Denied
@@ -30,6 +30,7 @@ class MirrorSource:
         self.ask = ask
         self.scope = scope
         self.is_local = is_local  # The caller's files can be read directly.
+        self.shares: Sequence[str] = ()  # So can those at these mount points.
         self.since_ns = 0  # see Requester
         self.is_at_home = is_local  # This node is the caller itself.
         self.salt = 1  # see FileRow

@@ -1,37 +1,45 @@
 """Which mounts make up a job's view on this machine. Blocks on the disk.
 
-The steps run in a run's scratch directory, where `directory` and, for a full view,
-`root` are overlays already.
+The steps run in a run's scratch directory, where `directory` and, for a view of the
+whole tree, `root` are overlays already. In such a view, every path is the caller's,
+except for a few folders of the node that are mounted over it. On the caller's own
+machine, these include the installed programs and the caches, which are then as fast as
+in a local bash, and the sockets and FIFOs, which no view can show.
 
-A path of the caller's may lie in a folder of the node's, such as /tmp, and then needs
+A path of the caller's may lie in a folder of the node's, such as /run, and then needs
 a mount point there. It is created for as long as the view exists. If we may not create
 it, no task could create anything there, so a read-only likeness of that folder with the
 one addition takes its place.
-
-A file server's mount may hang, so it is looked at only if the job names a path there.
 """
 
 from __future__ import annotations
 
 import fcntl
 import os
+import re
 import stat
 from contextlib import suppress
-from itertools import chain, islice
-from typing import Iterable, Iterator, List, Mapping, Sequence
+from typing import Iterable, Iterator, List, Sequence
 
-from leoronic.shared.remote_mounts import RemoteMounts
-from node.kernel.mounts import mount_sources
+from node.kernel.mounts import SHARE_KINDS, mount_sources
+from node.kernel.resources import read_kernel_file
 from node.software import drivers
-from node.software.likeness import place_of
 from node.view import places
-from node.view.directory_index import WATCHED_MAX, Scope
-from node.view.places import child_of, descent, is_within, is_within_any
+from node.view.directory_index import Scope
+from node.view.places import (
+    OURS,
+    TEMPORARY,
+    child_of,
+    descent,
+    is_within,
+    is_within_any,
+)
 from records.compat import NamedTuple
 
-OURS = "/.leoronic"  # in a full view; no listing shows it
 NODE, CALLER, DIRECTORY = f"{OURS}/node", f"{OURS}/caller", f"{OURS}/directory"
 POINT_MODE = 0o1755  # marks a mount point of ours, so that anyone may remove it later
+SPECIAL_MAX = 50  # sockets and FIFOs; each costs every batch a mount
+CACHE_PARENTS = "", "/.config", "/.local/share"  # in the home directory
 
 Step = List[str]
 
@@ -41,7 +49,6 @@ class NodeFolders(NamedTuple):
 
     state: str
     program: str
-    temporary: str
 
 
 class MountPlan(NamedTuple):
@@ -49,9 +56,8 @@ class MountPlan(NamedTuple):
 
     steps: list[Step]
     points: frozenset[str]
-    staying: Mapping[
-        str, str
-    ] = {}  # a path that is the node's -> how to call its place
+    file_points: Sequence[str] = ()  # likewise, but these have to be files
+    shares: Sequence[str] = ()  # the file servers that both machines have mounted
 
 
 class MountPlanner:
@@ -61,17 +67,12 @@ class MountPlanner:
         self._own = own
         self._stage = stage
         self._locks: dict[str, int] = {}  # our mount points, held against removal
-        self._links: set[str] = set()
         self._likenesses = 0
         self._empty = f"{stage}/empty"
         os.mkdir(self._empty)
 
     def close(self) -> None:
         """Remove the mount points, unless another view uses them."""
-        for path in self._links:
-            with suppress(OSError):
-                if os.readlink(path) == CALLER + path:
-                    os.unlink(path)
         for path in sorted(self._locks, reverse=True):
             with suppress(OSError):
                 fcntl.flock(self._locks[path], fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -79,77 +80,53 @@ class MountPlanner:
 
     def directory_view(self, scope: Scope, is_local: bool) -> MountPlan:
         """Return the plan for the directory alone."""
-        staying = {} if is_local else {path: path for path in scope.scratch_in_code()}
         steps, points = self._inside(scope)
         disks = {point for point in scope.mounts if is_within(scope.directory, point)}
         is_away = is_local and not disks <= mount_sources().keys()
-        likenesses = self._make_points([scope.directory], (), may_create=not is_away)
+        likenesses = self._make_points([scope.directory], may_create=not is_away)
         root = likenesses.pop("/", "")
         for folder, likeness in likenesses.items():
             steps += [*_filling(folder, likeness), ["bind", likeness, folder]]
         if not root:
-            return MountPlan(
-                [*steps, ["bind", "directory", scope.directory]], points, staying
-            )
+            return MountPlan([*steps, ["bind", "directory", scope.directory]], points)
         steps += [*_filling("/", root), ["bind", "directory", root + scope.directory]]
-        return MountPlan(
-            [*steps, ["pivot", root, OURS], ["detach", OURS]], points, staying
-        )
+        return MountPlan([*steps, ["pivot", root, OURS], ["detach", OURS]], points)
 
-    def full_view(self, scope: Scope) -> MountPlan:
+    def whole_tree(self, scope: Scope, is_local: bool) -> MountPlan:
         """Return the plan for the caller's whole machine."""
         steps, inner = self._inside(scope)
-        sources = mount_sources()
         top = scope.directory
-        shared = [
-            path for path, each in scope.mounts.items() if sources.get(path) == each
-        ]
-        # Through a shared mount, a task would land beneath these mount points.
-        lacking = [
-            path
-            for path in scope.mounts
-            if is_within_any(path, shared) and path not in shared
-            if not is_within(path, top)
-        ]
-        programs = [scope.home, *scope.prefixes]
-        remote = RemoteMounts()
-        data = _data_folders(scope, remote)
-        data = [f for f in data if f not in (*programs, *shared, *lacking)]
-        own = [self._own.program, self._own.temporary]
-        folders = [
-            folder
-            for folder in dict.fromkeys([*places.NODES_FOLDERS, *data, *own])
-            if remote.resolve(folder)[0] or os.path.isdir(folder)
-            if not is_within(folder, top)
-        ]
-        grafts, links = _grafts(scope, folders, [*shared, self._own.state])
-        grafts = [path for path in grafts if not is_within_any(path, lacking)]
-        covers = _covers(scope, [*grafts, *links, self._own.state], sources)
-        # It would answer with this machine's users.
-        steps.append(["bind if there", self._empty, places.NAME_CACHE])
-        likenesses = self._make_points(grafts, links)
+        nodes = [*places.NODES_FOLDERS, *places.DESKTOP_SOCKETS, *self._own]
+        callers = [path for path in scope.mounts if is_within(path, "/run")]
+        special = _special_files(scope) if is_local else []
+        if is_local:
+            nodes += [*_installed(scope), *_caches(scope), *special]
+            callers += [*places.SCRATCH, *scope.own]
+        else:  # It would answer with this machine's users.
+            steps.append(["bind if there", self._empty, places.NAME_CACHE])
+        nodes = [p for p in nodes if os.path.exists(p) and not is_within(p, top)]
+        callers = [p for p in callers if is_within_any(p, nodes) and p not in nodes]
+        grafts = [p for p in (top, *callers) if is_within_any(p, nodes)]
+        likenesses = self._make_points(() if is_local else grafts)
         for folder in sorted(likenesses, reverse=True):
             likeness = likenesses[folder]
             steps += [*_filling(folder, likeness), ["bind", likeness, folder]]
-        direct = (p for p in (*shared, self._own.state) if not is_within(p, top))
-        reals = {path: _real(path, remote) for path in (*folders, *direct)}
-        mounts = {path: CALLER + path for path in lacking}
-        mounts.update({path: NODE + real for path, real in reals.items() if real})
-        mounts.update({path: CALLER + path for path in (*grafts, *covers)})
+        mounts = {path: NODE + os.path.realpath(path) for path in nodes}
+        mounts.update({path: CALLER + path for path in callers})
         mounts[top] = DIRECTORY
-        steps += [["bind", "directory", "root" + DIRECTORY], ["pivot", "root", NODE]]
+        steps += [["bind", "directory", "root" + DIRECTORY]]
+        steps += [["bind", "tmp", "root" + TEMPORARY], ["pivot", "root", NODE]]
         steps.append(["alias", "/", CALLER])
         for path in sorted(mounts):
-            steps.append(
-                ["bind" if path == top else "bind if there", mounts[path], path]
-            )
-        steps += drivers.steps(self._stage, NODE)
+            verb = "bind" if path == top else "bind if there"
+            steps.append([verb, mounts[path], path])
+        steps += [] if is_local else drivers.steps(self._stage, NODE)
         steps += [["detach", NODE], ["detach", DIRECTORY]]
-        needed = (*mounts, NODE, CALLER, DIRECTORY, drivers.FOLDER)
-        staying = _staying(scope, data, [top, *grafts, *links, *covers, *shared])
-        return MountPlan(
-            steps, inner.union(*map(descent, needed)).difference(covers), staying
-        )
+        needed = (*mounts, NODE, CALLER, DIRECTORY, TEMPORARY, drivers.FOLDER)
+        points = inner.union(*map(descent, needed)).difference(special)
+        sources = mount_sources().items() & scope.mounts.items()
+        shares = [path for path, source in sources if source.startswith(SHARE_KINDS)]
+        return MountPlan(steps, points, special, shares)
 
     def _inside(self, scope: Scope) -> tuple[list[Step], frozenset[str]]:
         """Keep the state directory visible, if the caller's would cover it."""
@@ -161,35 +138,26 @@ class MountPlanner:
         return [step], frozenset(descent(state))
 
     def _make_points(
-        self, folders: Iterable[str], links: Sequence[str], may_create: bool = True
+        self, folders: Iterable[str], may_create: bool = True
     ) -> dict[str, str]:
-        """Create directories and links; return the likenesses that this has needed."""
+        """Create directories; return the likenesses that this has needed."""
         likenesses: dict[str, str] = {}
-        for path in (*folders, *links):
+        for path in folders:
             for each in descent(path):
-                is_link = each == path and path in links
-                is_allowed = may_create or os.path.isdir(each)
-                if not (is_allowed and self._create(each, is_link)):
+                if not ((may_create or os.path.isdir(each)) and self._create(each)):
                     parent = os.path.realpath(os.path.dirname(each))
                     if parent not in likenesses:
                         likenesses[parent] = self._likeness_of(parent)
                     rest = path[len(os.path.dirname(each)) :].lstrip("/")
-                    _add(
-                        f"{likenesses[parent]}/{rest}", CALLER + path if is_link else ""
-                    )
+                    _add(f"{likenesses[parent]}/{rest}")
                     break
         for likeness in likenesses.values():
             for parent, _, _ in os.walk(likeness):
                 os.chmod(parent, 0o555)
         return likenesses
 
-    def _create(self, path: str, is_link: bool) -> bool:
+    def _create(self, path: str) -> bool:
         try:
-            if is_link:
-                with suppress(FileExistsError):
-                    os.symlink(CALLER + path, path)
-                self._links.add(path)
-                return True
             if not os.path.isdir(path):
                 with suppress(FileExistsError):
                     os.mkdir(path, POINT_MODE)
@@ -215,10 +183,7 @@ class MountPlanner:
         return likeness
 
 
-def _add(path: str, target: str) -> None:
-    if target:
-        os.symlink(target, path)
-        return
+def _add(path: str) -> None:
     with suppress(OSError):  # The node has a file or a dangling link of that name.
         os.unlink(path)
     os.makedirs(path, exist_ok=True)
@@ -235,14 +200,6 @@ def _filling(folder: str, likeness: str) -> Iterator[Step]:
             yield ["bind if there", own, point]
 
 
-def _real(path: str, remote: RemoteMounts) -> str:
-    """Return a folder without links; '' if it lies inside a mount that hangs."""
-    point, through = remote.resolve(path)
-    if point and point == through:
-        return point
-    return "" if remote.hangs(path) else os.path.realpath(path)
-
-
 def _is_link(path: str) -> bool:
     try:  # os.path.islink would wait for the server of a mount.
         return bool(os.readlink(path))
@@ -254,89 +211,34 @@ def _is_point(path: str) -> bool:
     return stat.S_IMODE(os.lstat(path).st_mode) == POINT_MODE
 
 
-def _has(path: str) -> bool:
-    """Return whether the node has a file, or a directory that is not empty."""
-    try:
-        if not os.path.isdir(path):
-            return os.path.exists(path)
-        with os.scandir(path) as names:
-            return not _is_point(path) and next(names, None) is not None
-    except OSError:
-        return False
+def _installed(scope: Scope) -> Iterator[str]:
+    """Yield the folders of this machine's programs."""
+    tops = filter(scope.is_system, (child_of("/", name) for name in os.listdir("/")))
+    return filter(_is_folder, [*tops, *scope.installed_folders()])
 
 
-def _data_folders(scope: Scope, remote: RemoteMounts) -> list[str]:
-    """Raises OSError if the job names a path in one that hangs."""
-    used = scope.directory, scope.home, *scope.prefixes, *scope.named, *scope.written
-
-    def is_had(folder: str) -> bool:
-        if remote.resolve(folder)[0]:
-            if not any(is_within(path, folder) for path in used):
-                return True
-            if remote.hangs(folder):
-                raise OSError(f"{folder} does not answer")
-        return _has(folder)
-
-    folders = []
-    for top in (child_of("/", name) for name in os.listdir("/")):
-        if top in places.HOLDERS_OF_DATA and not remote.hangs(top):
-            with suppress(OSError):
-                folders += [child_of(top, name) for name in os.listdir(top)]
-        elif not (places.is_system(top) or top in places.HOMES):
-            folders.append(top)
-    return list(filter(is_had, folders))
+def _caches(scope: Scope) -> Iterator[str]:
+    """Yield the folders of by-products in the home directory."""
+    for parent in (scope.home.rstrip("/") + name for name in CACHE_PARENTS):
+        with suppress(OSError):
+            for path in (f"{parent}/{name}" for name in os.listdir(parent or "/")):
+                if places.cache_around(path, scope.home) == path and _is_folder(path):
+                    yield path
 
 
-def _staying(
-    scope: Scope, data: Sequence[str], callers: Sequence[str]
-) -> dict[str, str]:
-    """Return some paths that are spelled out, and are the node's; see MountPlan."""
-    in_data = (
-        (path, folder)
-        for folder in data
-        if folder not in places.NODES_FOLDERS
-        for path in (*scope.written, *scope.named, *scope.spelled)
-        if is_within(path, folder)
-    )
-    in_scratch = ((path, path) for path in scope.scratch_in_code())
-    pairs = (p for p in chain(in_data, in_scratch) if not is_within_any(p[0], callers))
-    return dict(islice(pairs, WATCHED_MAX))
+def _is_folder(path: str) -> bool:
+    return not _is_link(path) and os.path.isdir(path)
 
 
-def _covers(
-    scope: Scope, others: Sequence[str], sources: Mapping[str, str]
-) -> list[str]:
-    """Return the caller's files in /tmp that hide another file of the node's."""
-    tops = set(others)
-    return [
-        path
-        for path, place in scope.spelled.items()
-        if place and is_within_any(path, places.SCRATCH)
-        if tops.isdisjoint(descent(path)) and os.path.isfile(path)
-        if place != place_of(path, sources)
-    ]
-
-
-def _grafts(
-    scope: Scope, folders: Sequence[str], direct: Sequence[str]
-) -> tuple[list[str], list[str]]:
-    """Return the caller's directories and files that go into the node's folders."""
-    found: dict[str, bool] = {}  # whether each is a directory
-    programs = {scope.home, *scope.prefixes}
-    directories = set(scope.named_folders)
-    directories.update(path for path, place in scope.spelled.items() if place == "/")
-    files = {*scope.named, *(path for path, place in scope.spelled.items() if place)}
-    for path in (scope.directory, *programs, *directories, *sorted(files)):
-        above = [folder for folder in folders if is_within(path, folder)]
-        is_excluded = is_within_any(path, (*direct, scope.directory)) or (
-            places.is_nodes(path) and not is_within_any(path, places.SCRATCH)
-        )
-        if not above or (is_excluded and path != scope.directory):
-            continue
-        below = (each for each in descent(path) if len(each) > max(map(len, above)))
-        first = next((e for e in below if e in programs or not _has(e)), "")
-        if first:
-            is_file = first == path and path in files and path not in directories
-            found[first] = not is_file
-    outer = [p for p in sorted(found) if found.keys().isdisjoint(list(descent(p))[:-1])]
-    return [p for p in outer if found[p]], [p for p in outer if not found[p]]
+def _special_files(scope: Scope) -> list[str]:
+    """Return the sockets of this machine's servers, and FIFOs that the job names."""
+    table = os.fsdecode(read_kernel_file("/proc/net/unix"))
+    sockets = re.findall(r"(?m)^(?:\S+ +){7}(/.*)", table)
+    paths = dict.fromkeys([*scope.named[:SPECIAL_MAX], *scope.spelled, *sockets])
+    found = []
+    for path in filter(scope.may_deliver, paths):
+        with suppress(OSError):
+            mode = os.lstat(path).st_mode
+            if stat.S_ISSOCK(mode) or stat.S_ISFIFO(mode):
+                found.append(os.path.realpath(path))
+    return found[:SPECIAL_MAX]

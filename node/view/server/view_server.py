@@ -362,7 +362,6 @@ class ViewServer:
         answer: BeginAnswer = {
             "waited": self._waited_s,
             "steps": job.plan.steps,
-            "staying": job.plan.staying,
             "directory": job.directory,
             "machine": job.machine.path if job.machine else "",
             "denials": self._denials.name,
@@ -435,13 +434,14 @@ class ViewServer:
         if is_local and not os.path.isdir(top):  # A mount point would pass for it.
             raise OSError("the directory has been moved or removed")
         plan = (
-            planner.full_view(scope)
+            planner.whole_tree(scope, is_local)
             if is_full
             else planner.directory_view(scope, is_local)
         )
         job = ViewJob(
             index, plan, MirrorSource(partial(self._ask, key), scope, is_local)
         )
+        job.source.shares = plan.shares
         job.series = request["series"]
         job.source.since_ns = entries.whole(request["since"])
         job.source.is_at_home = request["is_at_home"]
@@ -458,10 +458,12 @@ class ViewServer:
         job.source.packs = self._packs
         job.source.files = self._files
         has_programs = any(each.startswith(top + "/") for each in scope.prefixes)
-        trees = self._programs if is_full and has_programs else self._data
+        trees = (
+            self._programs if has_programs and is_full and not is_local else self._data
+        )
         shown = ShownTree(mirror, top, follows, False)
         job.directory = trees.show(shown)
-        if request["may_gain_rights"] and os.geteuid() and not is_full:
+        if request["may_gain_rights"] and os.geteuid() and (is_local or not is_full):
             self._add_set_id_stubs(job)
         earlier = self._earlier_like(job) if is_full else None
         if earlier is None or earlier.machine is None:
@@ -483,9 +485,8 @@ class ViewServer:
         def on_answer(answer: Head, body: bytes) -> None:
             with suppress(KeyError, OSError):
                 if "/" not in sequence(answer["changed"]):
-                    self._programs.withdraw(
-                        mirror, mirror.forget(answer, job.plan.points)
-                    )
+                    trees = self._data if job.source.is_local else self._programs
+                    trees.withdraw(mirror, mirror.forget(answer, job.plan.points))
                     return self._make_ready(job, machine, is_full=True)
             self._drop(mirror)
             self._make_ready(job, None, is_full=True)
@@ -509,7 +510,7 @@ class ViewServer:
     def _earlier_like(self, job: ViewJob) -> ViewJob | None:
         """Return an idle job whose mirror of the machine this job can take over."""
         scope = job.index.scope
-        awaited = self._programs.awaited()
+        awaited = self._programs.awaited() | self._data.awaited()
         for each in reversed(list(self._jobs.values())):
             if each.machine is None or each.runs or each.is_stale or each.tracing:
                 continue
@@ -519,6 +520,7 @@ class ViewServer:
                 is_alike = _setting_of(scope) == _setting_of(other)
             else:
                 is_alike = (scope, job.plan.points) == (other, each.plan.points)
+            is_alike &= job.plan.file_points == each.plan.file_points
             is_idle = not (mirror.is_fetching or mirror in awaited)
             if is_alike and is_idle and len(mirror.names.seen) <= CHECKED_MAX:
                 return each
@@ -532,15 +534,17 @@ class ViewServer:
             job.is_cold = False
         elif is_full:
             mirror = Mirror(job.source, self._cache, job.plan.points, {})
-            for path in places.NODES_FILES:
+            for path in () if job.source.is_local else places.NODES_FILES:
                 with suppress(OSError), open(path, "rb") as file:
                     mirror.own_files[path] = file.read()
             tree = ShownTree(mirror, "/", lambda path: False, True)
-            machine = MachineTree(mirror, self._programs.show(tree), set())
+            mirror.own_files.update(dict.fromkeys(job.plan.file_points, b""))
+            trees = self._data if job.source.is_local else self._programs
+            machine = MachineTree(mirror, trees.show(tree), set())
         if machine is not None:
             job.machine = machine
             job.mirrors.append(machine.mirror)
-            if not machine.mirror.names.seen:
+            if not (machine.mirror.names.seen or job.source.is_local):
                 first = map(places.descent, _first_folders(job.index.scope))
                 machine.mirror.names.expect({"/"}.union(*first))
         waiting = job.waiting or []
@@ -614,11 +618,11 @@ def _ready_notice(obstacle: str) -> bytes:
 def main(arguments: list[str]) -> int:
     """Serve the node, or with a TRIAL folder only test whether views can be mounted.
 
-    The arguments are VERSION STATE PROGRAM TEMPORARY UID GID TRIAL.
+    The arguments are VERSION STATE PROGRAM UID GID TRIAL.
     """
-    version, state, program, temporary, uid, gid, trial = arguments
+    version, state, program, uid, gid, trial = arguments
     node = socket.socket(fileno=0)
-    own = NodeFolders(state, program, temporary)
+    own = NodeFolders(state, program)
     ids = int(uid), int(gid)
     os.chdir("/")
     os.umask(0o077)

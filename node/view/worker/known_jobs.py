@@ -7,13 +7,13 @@ import stat
 from typing import Mapping, Sequence
 
 from node.contents.manifest import Entry, Kind
-from node.kernel.mounts import have_mounts_changed, mount_sources, mounts_version
+from node.kernel.mounts import have_mounts_changed, mounts_version
 from node.view.directory_index import DirectoryIndex
 from node.view.entries import FileRow
 from node.view.worker.caller_link import CallerLink, NestedLink
 from node.view.worker.withheld_inputs import WithheldInputs
 from records.needs import File
-from records.noted_disks import DIRECT, Disks, NotedDisk
+from records.noted_disks import Disks
 
 BATCH_FIRST = 16
 MODE_BITS = {
@@ -66,19 +66,14 @@ class KnownJob:
         self.is_local = False  # This node sees the same files as the submitter.
         self.mount_points: list[str] = []  # of the disks that its add has noted
         self._mounts_version = 0  # for which its view is planned
-        self.shares_mounts = False  # Its runs may write straight to its caller's files.
-        self.shared_disks: list[NotedDisk] = []  # those that its line writes to
         self.entries: dict[str, Entry] = {}  # for dummies, made once
         self.withheld = WithheldInputs()  # for a plain workspace at home
         self.amendment = Amendment({})  # for views; that of the latest run
 
     def note_mounts(self, disks: Disks) -> None:
-        """Find out which of its caller's disks this node has mounted as well."""
+        """Note the mounts for which its view is planned."""
         self.mount_points = [disk.point for disk in disks]
         self._mounts_version = mounts_version()
-        shared = dict(mount_sources().items() & self.index.scope.mounts.items())
-        self.shares_mounts = bool(shared)
-        self.shared_disks = [d for d in disks if d.use >= DIRECT and d.point in shared]
 
     @property
     def has_old_mounts(self) -> bool:

@@ -45,8 +45,7 @@ class ViewServers:
         trial: str = "",
     ) -> ViewProcess:
         """Start a server whose tasks have this user and group id. Raises OSError."""
-        temporary = os.path.abspath(os.environ.get("TMPDIR") or "/tmp")
-        folders = self._config.home, self._config.program, temporary
+        folders = self._config.home, self._config.program
         server = ViewProcess(self._loop, [*folders, *map(str, ids), trial], on_message)
         self._started = [each for each in self._started if not each.has_exited]
         self._started.append(server)

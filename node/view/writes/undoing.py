@@ -33,13 +33,13 @@ class WriteUndoer:
     those of Undoing, in node/running/interfaces.py.
     """
 
-    def __init__(self, upper: str, lowers: list[str], outside: str, denials: str):
+    def __init__(self, upper: str, lowers: list[str], others: list[str], denials: str):
         self._fds: list[int] = []
         try:
             self._scratch = self._open(".")
             self._upper = self._open(upper)
             self._lowers = [self._open(path, O_PATH) for path in lowers]
-            self._outside = self._open(outside) if outside else -1
+            self._others = [self._open(path) for path in others]
             self._denials = self._open(denials)
         except OSError:
             self.close()
@@ -65,8 +65,8 @@ class WriteUndoer:
     def _current_state(self) -> list[object]:
         """Return what no task of a batch may change."""
         state: list[object] = [os.fstat(self._denials).st_size, _look(self._upper)]
-        if self._outside >= 0:
-            state += _look(self._outside), os.listdir(self._outside)
+        for folder in self._others:
+            state += _look(folder), os.listdir(folder)
         return state
 
     def undo(self, folder: str) -> bool | None:

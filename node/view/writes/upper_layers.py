@@ -1,6 +1,7 @@
 """What a run has done to its view, read from the upper layers of its overlays.
 
-The upper layer of the directory is the workspace itself, with the prefetch in it.
+The upper layer of the directory is the workspace itself, with the prefetch in it. That
+of the rest of the tree is a second workspace (outside_files.py).
 The lowest layer is the caller's tree, as the server shows it. All of it may block, and
 raises OSError if the server cannot answer.
 """
@@ -10,22 +11,19 @@ from __future__ import annotations
 import os
 import stat
 from contextlib import contextmanager, suppress
-from typing import Callable, Collection, Container, Iterator, Mapping, Sequence
+from typing import Callable, Collection, Iterator, Mapping, Sequence
 
 from leoronic.shared.file_status import Signature, has_size_and_time
 from node.contents import git_index
-from node.contents.filesystem import remove_tree, status_of
+from node.contents.filesystem import status_of
 from node.contents.hashing import digest_of_all, pieces_of
 from node.contents.manifest import Entry, InodeFate, Kind, Reach
 from node.contents.repositories import is_store
-from node.contents.unsent_versions import is_unread, stat_version
+from node.contents.unsent_versions import stat_version
 from node.kernel.file_calls import ask_served_version
-from node.view.directory_index import DirectoryIndex, Scope
-from node.view.places import is_installation, is_nodes
-from node.view.writes.outside_writes import OutsideWrites
+from node.view.directory_index import DirectoryIndex
 from node.workspace.changes import KINDS, PlacedEntry
 from node.workspace.turns import in_turn
-from records.targets import OutsideTarget, Sharing
 
 OPAQUE = "user.overlay.opaque"  # on a directory that hides the one below it
 ORIGIN = "user.overlay.origin"  # on a file that was copied from the lower layer
@@ -74,7 +72,7 @@ def _opened_up(path: str, is_live: bool) -> Iterator[bool]:
             os.chmod(path, mode)
 
 
-class DirectoryLayer:
+class UpperLayer:
     """Finds the caller's entries, outside the prefetch, that a run changed or removed.
 
     Afterwards the workspace is an ordinary directory, and `beneath` completes the
@@ -230,115 +228,3 @@ def _unsent_version(
         return ask_served_version(lower)
     except PermissionError:  # The task cannot have read it either.
         return stat_version(before.st_size, before.st_mtime_ns)
-
-
-class OutsideLayer:
-    """Reduces the upper layer of a full view's root to the files that go home.
-
-    These are the new ones, and those that replace earlier results among the `targets`.
-    `inherited` are the paths that earlier tasks have made there. A layer that
-    `is_live` is still mounted, so it is only examined.
-    """
-
-    def __init__(
-        self,
-        upper: str,
-        lower: str,
-        scope: Scope,
-        inherited: Container[str],
-        is_live: bool = False,
-        targets: Sequence[OutsideTarget] = (),
-    ) -> None:
-        self.beneath: dict[str, PlacedEntry] = {}  # as for DirectoryLayer
-        self.dropped: list[str] = []  # writes that the user must hear about
-        self.changed = ""  # a path that it changed, removed or installed
-        self.kept: set[str] = set()
-        self._upper = upper
-        self._lower = lower
-        self._is_live = is_live
-        self._rules = OutsideWrites(scope)
-        self._inherited = inherited
-        self._replaceable = {t.path: t.sharing for t in targets if t.is_replaceable}
-        self.has_new_files = self._walk("", has_lower=True)
-        for path, placed in self.beneath.items():
-            inode = _inode_fate(f"{upper}/{path}", len(self.beneath))
-            self.beneath[path] = placed._replace(inode=inode)
-
-    def _walk(self, path: str, has_lower: bool) -> bool:
-        """Examine a directory, and return whether it has anything to deliver."""
-        with _opened_up(self._upper + path, self._is_live) as is_opaque:
-            if is_opaque and has_lower and path:
-                self._on_change(path)
-            names = os.listdir(self._upper + path)
-            kept = [n for n in names if self._is_kept(f"{path}/{n}", has_lower)]
-            self.kept.update(f"{path}/{name}" for name in kept)
-            if not self._is_live:
-                for name in set(names).difference(kept):
-                    remove_tree(f"{self._upper}{path}/{name}")
-        return bool(kept)
-
-    def _is_kept(self, path: str, has_lower: bool) -> bool:
-        now = os.lstat(self._upper + path)
-        before = status_of(self._lower + path) if has_lower else None
-        is_new = before is None or (path in self._inherited and not _is_whiteout(now))
-        if stat.S_ISDIR(now.st_mode):
-            was_directory = before is not None and stat.S_ISDIR(before.st_mode)
-            if not is_new and before is not None and before.st_mode != now.st_mode:
-                self._on_change(path)
-            has_kept = self._walk(path, was_directory)
-            return has_kept or (is_new and not self._rules.is_dropped(path))
-        if is_new and not self._rules.is_dropped(path):
-            return not _is_whiteout(now)
-        if before is not None and self._replaces_result(path, before, now):
-            return True
-        if before is None or not self._is_unchanged(path, before, now):
-            self._on_change(path)
-        return False
-
-    def _replaces_result(
-        self, path: str, before: os.stat_result, now: os.stat_result
-    ) -> bool:
-        """Add a file to the baseline and return True, if the run may replace it."""
-        are_files = stat.S_ISREG(before.st_mode) and stat.S_ISREG(now.st_mode)
-        if not (are_files and path in self._replaceable) or self._rules.is_dropped(
-            path
-        ):
-            return False
-        lower = self._lower + path
-        version = _unsent_version(lower, before, now)
-        if self._replaceable[path] is not Sharing.OWN:  # Others may add to it as well.
-            is_known = before.st_size and self._rules.scope.is_data(path)
-            if not (is_known and is_unread(version)):
-                return False
-        mode, size, time_ns = before.st_mode, before.st_size, before.st_mtime_ns
-        entry = Entry(path[1:], Kind.FILE, mode & 0o777, time_ns, size, version)
-        look = Signature(mode, now.st_ino, size, time_ns, 0)
-        self.beneath[entry.path] = PlacedEntry(entry, look, lower=lower)
-        return True
-
-    def _is_unchanged(
-        self, path: str, before: os.stat_result, now: os.stat_result
-    ) -> bool:
-        copies = self._upper + path, self._lower + path
-        if before.st_mode != now.st_mode or not stat.S_ISREG(now.st_mode):
-            return False
-        if git_index.is_index(path):
-            return len(set(map(git_index.listing_at, copies))) == 1
-        if not has_size_and_time(now, before.st_size, before.st_mtime_ns):
-            return False
-        return len({digest_of_all(pieces_of(copy)) for copy in copies}) == 1
-
-    def _on_change(self, path: str) -> None:
-        scope = self._rules.scope
-        is_dropped = self._rules.is_dropped(path)
-        if is_dropped and (scope.is_cache(path) or _leads_to_node(self._upper + path)):
-            return
-        if is_dropped and not is_installation(path, scope.home):
-            self.dropped.append(path)
-        else:
-            self.changed = self.changed or path
-
-
-def _leads_to_node(path: str) -> bool:
-    """Return whether a path is a link that would mean nothing on another machine."""
-    return os.path.islink(path) and is_nodes(os.readlink(path))

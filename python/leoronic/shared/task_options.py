@@ -213,7 +213,11 @@ TASK_OPTIONS = (
         SHELL_AND_POOL, OTHER, V1_0,
     ),
     TaskOption(
-        "--mirror", "also remove here the files that it removes",
+        "--no-remove", "keep the files that it removes",
+        ("run", "map", "add"), OTHER, V2_0,
+    ),
+    TaskOption(
+        "--mirror", "remove them even with --results, --no-results or --no-send",
         SHELL_AND_POOL, OTHER, V1_2,
     ),
     TaskOption(

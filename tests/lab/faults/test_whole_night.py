@@ -18,8 +18,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
-
 from node.runs.partial_results import UNSEEN_S
+
 from tests.support.clusters.large_data import library
 from tests.support.faults.removable_disks import files_in, filled, removable_disk
 from tests.support.helpers import until

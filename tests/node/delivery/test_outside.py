@@ -7,6 +7,7 @@ from pathlib import Path
 from stat import S_ISDIR
 
 import pytest
+from node.view.writes.outside_writes import OutsideWrites
 
 from node.contents.hashing import digest_of
 from node.contents.manifest import (
@@ -23,7 +24,6 @@ from node.delivery.directory_thread import BatchedDelivery, run_batch
 from node.view import entries
 from node.view.directory_index import DirectoryIndex, Scope
 from node.view.writes.outside_files import OutsideFiles
-from node.view.writes.outside_writes import OutsideWrites
 from node.workspace.earlier_results import ResultLocation, _read
 from tests.support.fakes.round_trips import RoundTrips, tree, write
 

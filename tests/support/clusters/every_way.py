@@ -60,9 +60,9 @@ class Caller:
         self.top.chmod(0o755)
         self.folder = self.top / "work"
         self.folder.mkdir()
-        self.shared = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        own = None if os.geteuid() else "/run"  # A view has the node's /run.
+        self.shared = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=own)))
         self.shared.chmod(0o777)
-        (self.shared / ".mark").touch()  # A view shows the caller's for an empty one.
         self._expected = {way}
         self.pids = [node.pid for node in cluster.nodes]
 
