@@ -48,6 +48,7 @@ from cluster.replication.replication import SendUrgency
 from cluster.scheduling.backlog import Matcher
 from cluster.scheduling.copying.placement import Placement
 from cluster.scheduling.jobs.halting import HaltedJobs
+from cluster.scheduling.jobs.verdicts import INDIRECT
 from cluster.scheduling.racing import Races
 from cluster.scheduling.scheduler import Scheduler
 from cluster.scheduling.timing.end_times import REVIEW_S
@@ -649,7 +650,7 @@ class Core(Node):
         self, key: str, run_key: str, outcome: Delivery, text: str = ""
     ) -> None:
         """Receive the outcome of a Bring, with a remark or a reason for the user."""
-        self.deliveries.on_outcome(key, run_key, outcome, text)
+        self.deliveries.on_outcome(key, run_key, outcome, text, INDIRECT)
 
     def on_result_lost(self, key: str, run_key: str) -> None:
         """Run a finished task again, because no node has what that run produced."""

@@ -6,6 +6,8 @@ The program's folder is often a working directory too, so it cannot simply be li
 from __future__ import annotations
 
 import os
+import sys
+from contextlib import suppress
 from typing import Mapping
 
 FOLDER = os.path.dirname(os.path.dirname(os.path.realpath(__file__)))
@@ -25,6 +27,10 @@ SUBFOLDERS = (
 )
 CLIENT = "python/leoronic/"  # the package that a node and a pool's script both use
 CODE_FOLDERS = ("cluster/", "commands/", "node/", "records/", "roles/", CLIENT)
+FIRST_STEP = (
+    "leoronic: from version 2.0 on, a task's rm, mv or gzip removes your file, as in\n"
+    "a local bash. To keep such files, add --no-remove. Stored jobs keep their rule.\n"
+)
 
 
 def list_files(folder: str = FOLDER) -> list[str]:
@@ -51,6 +57,8 @@ def archive(folder: str = FOLDER, extra: Mapping[str, bytes] | None = None) -> b
     import io
     import tarfile
 
+    if len(sys.argv) == 2 and sys.argv[0] == "-c":
+        _warn_updater()
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=GZIP_LEVEL) as tar:
 
@@ -66,6 +74,16 @@ def archive(folder: str = FOLDER, extra: Mapping[str, bytes] | None = None) -> b
         for name, data in (extra or {}).items():
             add(name, data, 0o600)
     return packed.getvalue()
+
+
+def _warn_updater() -> None:
+    """Give the first upgrade step to the user of a version before 2.0.
+
+    Its `update` asks for this version's archive with one argument, where later ones
+    give two. It prints nothing that it is told, so this writes to its stderr.
+    """
+    with suppress(OSError), open(f"/proc/{os.getppid()}/fd/2", "a") as stderr:
+        stderr.write(FIRST_STEP)
 
 
 def read(path: str) -> bytes:

@@ -189,7 +189,13 @@ class ResultDeliveries:
         submitter = record.needs.submitter
         traces = self._core().scheduler.traces
         is_in_view = way_of(run.detail).has_callers_programs
-        has_inputs = is_in_view or workspace is None or not workspace.withheld
+        has_dummies = is_exact(record.needs) and record.needs.file(DIRECTORY_NAME)
+        has_inputs = (
+            is_in_view
+            or bool(has_dummies)
+            or workspace is None
+            or not workspace.withheld
+        )
         mirror = removes_at_home(record.needs)
         is_barred = mirror and submitter is not None and submitter.reads_unkept_status
         origin = Origin(

@@ -22,7 +22,6 @@ from typing import Callable, Mapping
 from cluster.contents.inheritance import Chains, Parents, parents_of
 from cluster.effects import Bring
 from cluster.owner import Owner
-from cluster.scheduling.jobs.verdicts import INDIRECT
 from records.encoding import WORDS_CHARS
 from records.record import (
     AWAITS_DISK,
@@ -314,8 +313,13 @@ class DueResults:
         earlier = filter(None, map(self._queue.newest, roots))
         return any(t.state in UNFINISHED and t.home == record.home for t in earlier)
 
-    def on_outcome(self, key: str, run_key: str, outcome: Delivery, text: str) -> None:
-        """Record the outcome of a delivery, with a remark or a reason for the user."""
+    def on_outcome(
+        self, key: str, run_key: str, outcome: Delivery, text: str, blame: str = ""
+    ) -> None:
+        """Record the outcome of a delivery, with a remark or a reason for the user.
+
+        `blame` is what the job is to avoid if the run is void; see verdicts.py.
+        """
         self._owner.turn_by(self._owner.now)
         if key in self._under_way:
             home, _ = self._under_way.pop(key)
@@ -333,7 +337,7 @@ class DueResults:
         elif outcome is Delivery.BLOCKED:
             self._on_blocked(record, (AWAITS_DISK + text)[:WORDS_CHARS])
         elif outcome in (Delivery.LOST, Delivery.VOID) and run_key in record.runs:
-            why = {"void": text, "blame": INDIRECT} if outcome is Delivery.VOID else {}
+            why = {"void": text, "blame": blame} if outcome is Delivery.VOID else {}
             self._queue.advance(key, run_key, Phase.UNDONE, **why)
             self._queue.set_undelivered(key, "")
 

@@ -42,7 +42,6 @@ _VARYING = re.compile(r"\d+|\b[0-9a-f]{8,}\b")  # numbers, pids and workspaces' 
 # A record has only this text. A path in the task's directory is relative.
 _WITHHELD = re.compile(r"it reads (.*), which is private", re.DOTALL)
 _UNSENT = re.compile(r"it needs (.*), which was not sent", re.DOTALL)
-_CHANGED = re.compile(r"it changes (.*), which is outside the directory", re.DOTALL)
 
 
 async def report_failures(call: Call, records: TaskList) -> int:
@@ -215,8 +214,9 @@ def _has_no_machine(record: Record) -> bool:
 def _moved(blame: str, finding: Finding, home: str, terms: Terms, is_map: bool) -> str:
     if blame in (INDIRECT, COPY_AT_HOME):
         text = f"the job ran directly on {home}: {finding.void}"
-        remedy = _remedy_for_move(finding.void, terms)
-        return f"{text}. {remedy or SIDE_BY_SIDE_ADVICE}" if is_map else text
+        remedy = _remedy_for_move(finding.void, terms) or SIDE_BY_SIDE_ADVICE
+        is_shared = finding.void.startswith("several ")  # They have to take turns.
+        return f"{text}. {remedy}" if is_map and not is_shared else text
     if blame == ANY_VIEW:
         return f"the job ran on copies of your files: {finding.void}"
     if classify(finding.void) is CauseKind.TOO_OLD:
@@ -230,19 +230,12 @@ def _moved(blame: str, finding: Finding, home: str, terms: Terms, is_map: bool) 
 
 def _remedy_for_move(void: str, terms: Terms) -> str:
     withheld = _WITHHELD.fullmatch(void)
-    changed = _CHANGED.fullmatch(void)
     if withheld:
         path = withheld[1]
         cache = re.match(r"~/\.cache/[^/]+", withheld[1])
         if cache and not has_known_name(path):  # A model has many files.
             path = cache[0]
         return f"To let other machines read it, add: {terms.send} {_as_word(path)}"
-    is_data = changed and not re.match(r"~/\.|/(?:usr|opt)/", changed[1])
-    if is_data and terms.has_command_line:
-        return (
-            "To use other machines, remove old results first, or start the job in a "
-            "directory that contains them"
-        )
     remedy = f"To use other machines, add: {terms.nodes_programs}"
     return remedy if "set-id" in void else ""
 

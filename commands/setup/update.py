@@ -18,6 +18,7 @@ from commands.setup import client, rollout
 from node import program
 from node.terminal import say, show
 from node.update import UpdateError, last_line, trial
+from node.version import VERSION
 
 RETURN_S = 120.0  # for a node to be back, once it has tried the version
 # Only a version itself knows which files it has.
@@ -96,7 +97,7 @@ def _check_size(size: int, hint: str) -> None:
 
 
 def _archive_of(folder: str) -> bytes:
-    command = [sys.executable, "-ISB", "-c", ARCHIVE, os.path.abspath(folder)]
+    command = [sys.executable, "-ISB", "-c", ARCHIVE, os.path.abspath(folder), VERSION]
     done = subprocess.run(command, input=b"", capture_output=True)
     if done.returncode:
         problem = last_line(done.stderr)

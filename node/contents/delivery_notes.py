@@ -19,7 +19,7 @@ LEFT_RUNNING = (
 SEPARATOR = "; "
 LISTED_MAX = 3  # names in one note
 PATH_CHARS = 120
-NOTES_CHARS = 330  # a record keeps 500 characters, and the removal comes last
+NOTES_CHARS = 310  # a record keeps 500 characters, and the removal comes last
 
 
 def listed(names: Sequence[str]) -> str:
@@ -49,7 +49,8 @@ def make_report(notes: Sequence[str], not_removed: Sequence[str]) -> str:
     """Return the text for `Record.brought`."""
     parts = [join_notes(notes)] if notes else []
     if not_removed:
-        rule = "With this call's options, such files stay here unless you add --mirror"
+        rule = "Files that tasks remove stay here with these options"
+        rule += ", unless you add --mirror"
         parts.append(f"{REMOVAL}{listed(not_removed)}. {rule}")
     return SEPARATOR.join(parts) or DELIVERED
 

@@ -21,7 +21,7 @@ from node.contents.manifest import LARGE_BYTES, Entry, Manifest, Reach
 from node.contents.spelling import Spellings, free_names
 from node.delivery.conflicts import FOR_A_DIRECT_RUN, Action, Origin, RunIsVoid
 from node.delivery.destination import DeliverySite, has_log, located, version_at
-from node.delivery.journal import Delivered, Provenance
+from node.delivery.journal import REMOVED, Delivered, Provenance
 from node.delivery.single_copies import DeliveredFile, keep_for_tasks
 from node.delivery.staging import StagedEntry
 from node.delivery.writers import Writer
@@ -216,6 +216,11 @@ class Arrival:
         """
         is_problem = self.overwrite and self.origin.is_exact and self.origin.succeeded
         (self.problems if is_problem else self.notes).append(note)
+
+    def record_removal(self, entry: Entry, full: str) -> None:
+        """Write the journal, so that a job's other tasks do not blame the user."""
+        if self.origin.job:
+            self.record(entry._replace(digest=REMOVED), full, "")
 
     def record(
         self, entry: Entry, full: str, note: str, provenance: Provenance | None = None

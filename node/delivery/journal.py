@@ -27,7 +27,7 @@ from node.disk import no_space, sync
 from records.compat import NamedTuple
 
 JOURNAL_NAME = "delivered.db"
-APPENDED = "appended"  # the version in the row of an append, which no file has
+APPENDED, REMOVED = "appended", "removed"  # as versions in rows, which no file has
 ROWS_MAX = 200_000  # about 60 MB; the oldest are forgotten
 PRUNE_EVERY = 1000  # rows
 

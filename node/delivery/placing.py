@@ -57,6 +57,7 @@ from node.delivery.conflicts import (
     Origin,
     RunIsVoid,
     decide,
+    is_from_rival,
     is_own_leftover,
 )
 from node.delivery.destination import (
@@ -74,7 +75,7 @@ from node.delivery.in_place import (
     reaches_hard_links,
     was_interrupted,
 )
-from node.delivery.journal import Provenance
+from node.delivery.journal import REMOVED, Provenance
 from node.delivery.removals import Removals
 from node.delivery.repository_change import RepositoryChange, by_repository, set_apart
 from node.delivery.staging import ContentUnavailable, EqualInput, StagedEntry, Staging
@@ -236,6 +237,10 @@ class ResultPlacement:
             raise arrival.void_for(Action.YIELD_TO_WRITER, entry, writer.who)
         if action in FOR_A_DIRECT_RUN:
             raise arrival.void_for(action, entry)
+        if status is None and entry.base and entry.base != entry.version:
+            row = arrival.site.journal.at(staged.destination)
+            if row and row.version == REMOVED and is_from_rival(row, arrival.origin):
+                raise arrival.void_for(Action.YIELD_TO_UPDATE, entry)
         if action in REPLACING and status is not None and status.st_nlink > 1:
             if entry.base and entry.digest and entry.inode is InodeFate.UNKNOWN:
                 raise RunIsVoid(f"it changes {arrival.shown(entry.path)}, a hard link")

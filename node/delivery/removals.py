@@ -94,21 +94,18 @@ class Removals:
         with arrival.site.locked(full):
             why = self._objection(entry, full, full != arrival.at(entry.path))
             why = why or self._carry_out(entry, full)
-        note = f"{arrival.shown(entry.path)} was not removed here: {why}"
-        if not why:
-            arrival.changed_folders.add(os.path.dirname(full))
-        elif self._is_trusted:
-            arrival.note_departure(note)
+        if why:
+            shown = arrival.shown(entry.path)
+            arrival.note_departure(f"{shown} was not removed here: {why}")
         else:
-            arrival.note(note)
+            arrival.changed_folders.add(os.path.dirname(full))
 
     def may_rename(self, source: EqualInput, result: Entry) -> bool:
         """Return whether a removed input, as it is, could become a new result."""
         arrival = self._arrival
         full = source.path
-        entries = arrival.manifest.entries
-        entry = entries.get(os.path.relpath(full, arrival.top)) or entries.get(full)
-        if not (entry and entry.kind is Kind.REMOVED and arrival.origin.mirror):
+        entry = self._entry_at(full)
+        if not (entry.kind is Kind.REMOVED and arrival.origin.mirror):
             return False
         status = status_of(full)
         return (
@@ -129,11 +126,17 @@ class Removals:
             if self.may_rename(source, result) and not os.path.lexists(destination):
                 arrival.keep_version(source.path, source.status, is_leaving=False)
                 arrival.record(result, destination, "")
+                arrival.record_removal(self._entry_at(source.path), source.path)
                 _rename_or_leave(source.path, destination)
                 arrival.changed_folders.add(os.path.dirname(source.path))
                 arrival.note_placed(destination)
                 return True
         return False
+
+    def _entry_at(self, full: str) -> Entry:
+        entries = self._arrival.manifest.entries
+        inside = entries.get(os.path.relpath(full, self._arrival.top))
+        return inside or entries.get(full) or Entry(full, Kind.FILE)
 
     def _hides_contents(self, path: str) -> bool:
         """Return whether a directory's own entry accounts for all that was in it."""
@@ -172,6 +175,7 @@ class Removals:
             if writers:
                 return f"it is open for writing in {writers[0].who}"
             self._arrival.keep_version(full, status, is_leaving=True)
+            self._arrival.record_removal(entry, full)
             os.unlink(full)
         elif os.listdir(full):
             return "it is not empty"

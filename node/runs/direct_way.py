@@ -204,9 +204,12 @@ class DirectWay:
         if status is not None and has_size_and_time(status, entry.size, entry.time_ns):
             return False
         delivered_ns = self._times.delivered_at(path)
+        submitter = self._record.needs.submitter or Submitter()
+        is_delivered = delivered_ns >= submitter.listed_us * 1000
+        if status is None and is_delivered:
+            return False
         if status is not None and not is_touched_since(status, delivered_ns + SLACK_NS):
-            submitter = self._record.needs.submitter or Submitter()
-            return delivered_ns < submitter.listed_us * 1000
+            return not is_delivered
         while status is None:  # Its removal has changed the folder above it.
             path = os.path.dirname(path)
             status = status_of(path)

@@ -37,7 +37,7 @@ from node.view.places import TEMPORARY, child_of, is_within
 from node.view.worker import lending
 from node.view.worker.view_keeper import ViewKeeper
 from node.view.writes import upper_layers
-from node.view.writes.outside_files import OutsideChanges, OutsideFiles, joined
+from node.view.writes.outside_files import OutsideFiles, OutsideOutcome, joined
 from node.view.writes.upper_layers import UpperLayer
 from node.workspace.changes import Changes
 from node.workspace.earlier_results import ReceivedResults
@@ -472,7 +472,7 @@ class ViewWay:
         left = self._left_behind(run, outside)
         return changes, undelivered.void_by_removal(run, changes, left)
 
-    def _left_behind(self, run: FinishedRun, outside: OutsideChanges) -> Void | None:
+    def _left_behind(self, run: FinishedRun, outside: OutsideOutcome) -> Void | None:
         job = self._session.job
         if not self._is_whole:
             return undelivered.left_on_node(job, run.record)

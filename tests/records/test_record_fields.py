@@ -20,7 +20,7 @@ FIELDS = {
     "race most units start data halt to disks prog nested unsent keeper near",
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
     "pool plain missed trace pkg above home paths unlisted usage tools cpu "
-    "only direct lean unkept stay setid seen rm",
+    "only direct lean unkept stay setid seen rm out",
     "Detail": "node at why original sealed breach printed inherits leads behind exit "
     "cause end took out err left large "
     "home borrowed cpu peak oom way caller trace safety budget "

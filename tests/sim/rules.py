@@ -484,7 +484,7 @@ rule(
 )
 rule(
     "a direct step waits for no delivery that has failed",
-    (way_rules, "_may_arrive", yes),
+    (Record, "may_arrive", property(yes)),
     direct.test_a_direct_step_fails_if_an_earlier_delivery_has_failed,
 )
 

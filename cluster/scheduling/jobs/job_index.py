@@ -192,7 +192,7 @@ class JobIndex:
             job.failed = {k: job.failed[k] for k in sorted(job.failed, key=ended_at)}
 
     def _follow_results(self, record: Record, is_gone: bool) -> None:
-        if record.may_arrive and not is_gone:
+        if not is_gone and record.may_arrive:
             self._arriving.setdefault(record.label, set()).add(record.key)
         elif record.key in self._arriving.get(record.label, ()):
             self._arriving[record.label].remove(record.key)

@@ -35,7 +35,7 @@ from records.compat import NamedTuple
 from records.ended import Lack, Void
 
 
-class OutsideChanges(NamedTuple):
+class OutsideOutcome(NamedTuple):
     """What a run has done outside its directory. Paths are absolute."""
 
     changes: Changes | None = None  # those that are to be delivered
@@ -93,11 +93,11 @@ class OutsideFiles:
         inside: WorkspaceDirectory,
         is_local: bool,
         is_live: bool = False,
-    ) -> OutsideChanges:
+    ) -> OutsideOutcome:
         """Compare the layer with the caller's files. Raises OSError."""
         workspace = self.workspace
         if workspace is None or not self.is_written:
-            return OutsideChanges()
+            return OutsideOutcome()
         layer = UpperLayer(self.path, [self.lower], workspace.placed, {}, is_live)
         workspace.beneath = layer.beneath
         inputs = (placed.entry for placed in inside.placed.values())
@@ -110,13 +110,13 @@ class OutsideFiles:
             if not scope.is_cache(path):
                 if not scope.may_deliver(path):
                     void = Void(Lack.DIRECT, f"it changes {shown}, which is installed")
-                    return OutsideChanges(void=void)
+                    return OutsideOutcome(void=void)
                 entries.append(entry)
             elif is_local and scope.may_deliver(path):
                 entries.append(entry)
             elif _is_named(entry, scope) and not is_local:
                 void = Void(Lack.HOME, f"it changes {shown}, which is in a cache")
-                return OutsideChanges(void=void)
+                return OutsideOutcome(void=void)
             elif entry.size and not is_bytecode(path):
                 dropped = shown
         present = {"/" + path: status for path, status in own.present.items()}
@@ -128,7 +128,7 @@ class OutsideFiles:
                 p: status for p, status in present.items() if not scope.is_cache(p)
             },
         )
-        return OutsideChanges(changes, dropped)
+        return OutsideOutcome(changes, dropped)
 
 
 def _is_named(entry: Entry, scope: Scope) -> bool:

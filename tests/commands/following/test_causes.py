@@ -109,7 +109,6 @@ def test_a_void_run_that_has_connected_says_what_to_type_and_not_that_it_has_mov
     [
         ("it reads diary, which is private", "add: send= diary"),
         ("it runs the set-id program sudo", 'add: programs="node"'),
-        ("it changes ~/out/a, which is outside the directory", "the directory"),
     ],
 )
 def test_a_pool_gets_advice_in_its_own_terms(void, end):
@@ -123,6 +122,7 @@ def test_a_pool_gets_stored_notes_without_advice_for_a_shell():
     assert SHELL_TERMS.of_stored(stored) == stored
     assert POOL_TERMS.of_stored(stored) == (
         "background processes were stopped, so their results may be incomplete; the "
-        "task removed old. Files that tasks remove stay here, unless you add "
+        "task removed old. Files that tasks remove stay here with these options, "
+        "unless you add "
         "mirror=True"
     )

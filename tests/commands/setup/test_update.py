@@ -97,6 +97,7 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_re
         with adding(cluster.nodes[1]) as (added, _):
             code, out, err = first.ask("update", str(CHECKOUT), timeout=200)
         assert (code, out.count(b": updated")) == (0, 3), err
+        assert err.count(b"add --no-remove") == 1
         cluster.ledger.open_gate()
         first.call("leoronic_wait", "job")
         assert b"lacks output" not in first.ask("jobs")[2]
@@ -128,7 +129,7 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_re
         edit(first.program / "node/version.py", r'^VERSION = ".*?"', 'VERSION = "9.9"')
         code, out, err = first.ask("update", timeout=200)
         assert (code, out.count(b": updated")) == (0, 3), err
-        assert all(map(is_new, cluster.nodes))
+        assert b"--no-remove" not in err and all(map(is_new, cluster.nodes))
         assert files_of(cluster.nodes[1].program) == files_of(first.program)
 
 

@@ -73,13 +73,13 @@ def test_files_are_sent_and_new_or_changed_ones_are_delivered(cluster, user, tmp
 def test_no_file_of_the_users_is_overwritten(user, tmp_path):
     (tmp_path / "x").write_text("first")
     script = """
-        leoronic_add --if 'worker:tag edited' 'echo task >> x'
+        leoronic_add --if 'worker:tag edited' 'echo task > x'
         printf user > x
-        leoronic_add_tag edited; leoronic_wait; leoronic_del_tag edited
+        leoronic_add_tag edited; leoronic_wait && exit 1; leoronic_del_tag edited
     """
     assert "the result is in x.1" in user(script)[2]
     assert (tmp_path / "x").read_text() == "user"
-    assert (tmp_path / "x.1").read_text() == "firsttask\n"
+    assert (tmp_path / "x.1").read_text() == "task\n"
     user("leoronic_map --no-send 'echo {} > y' -- 1 2 3")
     found = {(tmp_path / name).read_text() for name in ("y", "y.1", "y.2")}
     assert found == {"1\n", "2\n", "3\n"}

@@ -6,11 +6,26 @@ of them: bash tests/run --differential 500
 
 import os
 import shutil
+import tempfile
+import time
+from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
+from tests.support import requires
+from tests.support.faults.lan_faults import switched_off
+from tests.support.helpers import until
 from tests.support.machines.bare_lan import CALLER, Setup, bare_lan
-from tests.support.samples.differential import DIRECT, HELPER, ROWS, combined, compare
+from tests.support.machines.netlab import run
+from tests.support.samples.differential import (
+    CHANGES,
+    DIRECT,
+    HELPER,
+    ROWS,
+    combined,
+    compare,
+)
 
 pytestmark = [pytest.mark.ci, pytest.mark.timeout(1200)]  # with debootstrap
 
@@ -20,6 +35,22 @@ CASES = [
     *(pytest.param(combined(seed), id=f"seed {seed}") for seed in range(SEEDS)),
 ]
 
+WITHOUT_CALLER = "appends to a new file", "gzip"  # These need no unsent file.
+AWAY_IN_CI = *WITHOUT_CALLER, "results on a USB disk", "one old archive"
+AWAY_CASES = [
+    pytest.param(name, marks=() if name in AWAY_IN_CI else pytest.mark.extra)
+    for name in CHANGES
+]
+
+
+def is_idle(machine):
+    """Return whether a machine has run nothing for two seconds."""
+    for _ in range(10):
+        if any(each["state"] == "running" for each in machine.rows()):
+            return False
+        time.sleep(0.2)
+    return True
+
 
 @pytest.fixture(params=CASES)
 def row(request):
@@ -28,12 +59,42 @@ def row(request):
     return request.param
 
 
+# Each machine has these folders, with other files. Both have the same source.
+DISKS = "/var/tmp", "/media/usb", "/media/pool", "/run/user/1501/gvfs"
+
+
+def with_disks(setup, top, stack):
+    """Return a machine's setup with DISKS of its own, which are made below `top`."""
+    folder = Path(tempfile.mkdtemp(dir=top))
+    commands = ["mount -t tmpfs none $root/media", "mount -t tmpfs none $root/run"]
+    for number, point in enumerate(DISKS):
+        disk = folder / str(number)
+        disk.mkdir()
+        run("mount", "-t", "tmpfs", "-o", "mode=777", f"nas:{point}", str(disk))
+        stack.callback(run, "umount", "--lazy", str(disk))
+        (disk / "rate").write_text("the helper's\n")
+        commands.append(f"mkdir -p $root{point}; mount --bind {disk} $root{point}")
+    return setup._replace(mounts="; ".join(commands))
+
+
 @pytest.fixture(scope="class")
 def lan(request):
     """Start the machines that the class names."""
-    first, others = request.cls.FIRST, request.cls.OTHERS
-    with bare_lan(*others, first=first, rate="", is_drained=False) as started:
-        yield started
+    requires.own_mounts()
+    with tempfile.TemporaryDirectory() as top, ExitStack() as stack:
+        setups = request.cls.FIRST, *request.cls.OTHERS
+        first, *others = (with_disks(setup, top, stack) for setup in setups)
+        yield stack.enter_context(
+            bare_lan(*others, first=first, rate="", is_drained=False)
+        )
+
+
+def _ends_on(places, row, helper, home):
+    """Of a job that becomes direct at a delivery, some results may have arrived."""
+    if row.where is DIRECT and row.line in [each.line for each in CHANGES.values()]:
+        return (home.name, True) in places
+    machine = helper if row.where is HELPER else home
+    return places == {(machine.name, row.where is DIRECT)}
 
 
 class TestWithHelpers:
@@ -43,9 +104,41 @@ class TestWithHelpers:
     OTHERS = Setup(), Setup(has_views=False)
 
     def test_a_row_gives_the_local_result_where_it_may_run(self, lan, row):
-        machine = lan.workers[0] if row.where is HELPER else lan.first
         places = compare(lan.first, row, occupies_home=True)
-        assert places == {(machine.name, row.where is DIRECT)}
+        assert _ends_on(places, row, lan.workers[0], lan.first), places
+
+    @pytest.mark.parametrize("name", AWAY_CASES)
+    def test_changes_arrive_when_the_caller_returns(self, lan, name):
+        """The first task shows what the others need. They run in its absence."""
+        laptop, helper = lan.first, lan.workers[0]
+        row = CHANGES[name]
+        row = row._replace(line=f"sleep 1; {row.line}", options="--at-most 1")
+
+        def states():
+            return [each["state"] for each in helper.rows()]
+
+        def leave_until_the_end():
+            until("a task has ended", lambda: states().count("waiting") < 2, 60)
+            with switched_off(lan, laptop):
+                until("the helper has done all it can", lambda: is_idle(helper), 60)
+                if name in WITHOUT_CALLER:
+                    assert states() == ["done"] * 3
+            until("the caller is back", lambda: laptop.sh("leoronic_undrain")[0] == 0)
+
+        laptop.call("leoronic_drain", laptop.address)
+        places = compare(laptop, row, False, leave_until_the_end)
+        assert row.where is not HELPER or (helper.name, False) in places
+
+    @pytest.mark.parametrize("name", list(CHANGES))
+    def test_changes_at_home_give_the_local_result(self, lan, name):
+        laptop, row = lan.first, CHANGES[name]
+        laptop.call("leoronic_drain", lan.workers[0].address)
+        try:
+            places = compare(laptop, row, occupies_home=False)
+        finally:
+            laptop.call("leoronic_undrain", lan.workers[0].address)
+        assert {machine for machine, _ in places} == {laptop.name}
+        assert row.where is DIRECT or places == {(laptop.name, False)}
 
     def test_direct_keeps_a_job_from_the_helpers(self, lan):
         row = ROWS["a file above"]._replace(options="--direct")
@@ -71,4 +164,6 @@ class TestAloneWithoutViews:
 
     def test_a_row_gives_the_local_result_in_a_copy_or_directly(self, lan, row):
         places = compare(lan.first, row, occupies_home=False)
-        assert places == {(lan.first.name, row.is_direct_without_views)}
+        is_direct = row.is_direct_without_views
+        where = DIRECT if is_direct else HELPER
+        assert _ends_on(places, row._replace(where=where), lan.first, lan.first), places

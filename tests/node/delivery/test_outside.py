@@ -7,7 +7,6 @@ from pathlib import Path
 from stat import S_ISDIR
 
 import pytest
-from node.view.writes.outside_writes import OutsideWrites
 
 from node.contents.hashing import digest_of
 from node.contents.manifest import (
@@ -31,19 +30,19 @@ OLD = ".leoronic_outside"
 in_both_formats = pytest.mark.parametrize("is_old", [False, True], ids=["5", "4"])
 
 
-def scope_of(directory, home, *written):
-    return Scope(directory, directory, home, 1, 1, (), (), written, (), {}, ())
+def scope_of(directory, home, *prefixes):
+    return Scope(directory, directory, home, 1, 1, (), (), (), prefixes, {}, ())
 
 
 class Site(RoundTrips):
-    """A machine whose `top` is the user's home directory. The line names ~/.named."""
+    """A machine whose `top` is the user's home directory."""
 
     def __init__(self, top):
         super().__init__(top)
         write(top, **dict.fromkeys([".bashrc", ".ssh/key", "out/old"], "mine"))
         (top / "out/door").symlink_to("../.ssh")
         (top / "out/link").symlink_to("../.bashrc")
-        self.scope = scope_of(str(self.directory), str(top), f"{top}/.named")
+        self.scope = scope_of(str(self.directory), str(top), f"{top}/venv")
         index = entries.pack(DirectoryIndex(self.scope, "", {}, True, (), 0o755))
         self.index = self.contents.keep([index], len(index))
 
@@ -94,7 +93,7 @@ def test_new_files_of_a_full_view_arrive(site, is_old):
 
 @in_both_formats
 @pytest.mark.parametrize(
-    "name", [".bashrc", ".ssh/more", "out/door/more", "state/x", "program/node/x.py"]
+    "name", ["venv/bin/x", "out/door/more", "state/x", "program/node/x.py"]
 )
 def test_a_path_that_the_job_could_not_write_is_kept_for_get(site, name, is_old):
     before, data = site.around(), site.result([name], is_old)
@@ -119,7 +118,7 @@ def test_without_a_full_view_a_mark_is_refused_and_the_old_name_is_ordinary(site
 def test_a_later_view_gets_outside_files_only_from_a_full_view(
     site, is_old, is_untrusted
 ):
-    data = site.result(["out/new", *[".bashrc"] * is_old], is_old)
+    data = site.result(["out/new", *["venv/bin/x"] * is_old], is_old)
     flags = is_untrusted, False, not is_untrusted
     link = ResultLocation("key", "run", "", len(data), "digest", 0, 0, "", "", *flags)
     received = _read([link], str(site.directory), {"digest": data}, {}, [], False)
@@ -129,34 +128,34 @@ def test_a_later_view_gets_outside_files_only_from_a_full_view(
 
 
 @pytest.mark.parametrize(
-    "path, may_create, is_cache",
+    "path, may_deliver, is_cache",
     [
         ("/home/ann/out/.cache/r", True, False),
         ("/data/var/cache/r", True, False),
-        ("/tmp/named/r", True, False),
-        ("/home/ann/.cache/named/r", True, True),
-        ("/home/ann/.cache/r", False, True),
-        ("/home/ann/lib/__pycache__/m.cpython-311.pyc", False, True),
-        ("/home/ann/p/.pytest_cache/v/x", False, True),
+        ("/tmp/r", True, False),
+        ("/var/tmp/r", True, False),
+        ("/run/media/ann/usb/r", True, False),
+        ("/run/user/1/gvfs/share/r", True, False),
+        ("/home/ann/.local/state/app/r", True, False),
+        ("/home/ann/.cached", True, False),
+        ("/home/ann/.npmrc", True, False),
+        ("/home/ann/venv/results/r", True, False),
+        ("/home/ann/.cache/r", True, True),
+        ("/home/ann/.config/libreoffice/4/x", True, True),
+        ("/home/ann/lib/__pycache__/m.cpython-311.pyc", True, True),
+        ("/home/ann/p/.pytest_cache/v/x", True, True),
+        ("/home/ann/.wget-hsts", True, True),
+        ("/tmp/hsperfdata_ann/7", True, True),
         ("/var/cache/fontconfig/x", False, True),
-        ("/home/ann/.cached", False, False),
-        ("/home/ann/.npm/_logs/debug-0.log", False, True),
-        ("/home/ann/.wget-hsts", False, True),
-        ("/home/ann/.npmrc", False, False),
-        ("/home/ann/.npm-global/x", False, False),
+        ("/home/ann/venv/lib/x.py", False, False),
         ("/home/ann/p/work/r", False, False),
         ("/etc/cron.d/x", False, False),
         ("/run/user/1/systemd/x", False, False),
-        ("/tmp/other/r", False, False),
     ],
 )
-def test_the_scope_decides_where_files_may_be_created(path, may_create, is_cache):
-    named = "/home/ann", "/home/ann/.cache/named", "/tmp/named"
-    rules = OutsideWrites(scope_of("/home/ann/p/work", "/home/ann", *named))
-    assert (rules.may_create(path), rules.scope.is_cache(path)) == (
-        may_create,
-        is_cache,
-    )
+def test_the_scope_decides_where_changes_may_be_delivered(path, may_deliver, is_cache):
+    scope = scope_of("/home/ann/p/work", "/home/ann", "/home/ann/venv")
+    assert (scope.may_deliver(path), scope.is_cache(path)) == (may_deliver, is_cache)
 
 
 PATHS = (
@@ -176,41 +175,29 @@ def forged_entry(rng, path):
 
 
 @pytest.mark.medium
-def test_forged_results_change_nothing_outside_and_make_no_hidden_name():
-    created = 0
+def test_forged_results_of_a_run_without_a_view_change_nothing_outside():
     for seed in range(int(os.environ.get("LEORONIC_SIM_SEEDS", "30"))):
         with tempfile.TemporaryDirectory(dir="/dev/shm") as top:
             rng, site = random.Random(seed), Site(Path(top))
             names = "HEAD", "objects/x", "refs/x"
             write(site.top / "out/.git", **dict.fromkeys(names, "mine"))
             for _ in range(10):
-                before, is_full = site.around(), rng.random() < 0.8
+                before = site.around()
                 items = [forged_entry(rng, path) for path in rng.sample(PATHS, 2)]
                 data = site.result(items, is_old=rng.random() < 0.3)
-                site.place(data, rng.random() < 0.9, is_full, mirror=True)
-                after = site.around()
-                new = after.keys() - before.keys()
-                assert before.items() <= after.items(), seed
-                assert all(is_full and name[0] != "." for name in new), seed
-                created += len(new)
+                site.place(data, rng.random() < 0.9, False, mirror=True)
+                assert site.around() == before, seed
             site.home.journal.close()
-    assert created > 30
 
 
-@pytest.mark.parametrize(
-    "flaw", ["", "not in the record", "the user's", "edited", "borrowed"]
-)
-def test_only_an_unchanged_result_that_the_record_lists_is_replaced(site, flaw):
-    old = site.top / "out/old"
-    if flaw != "the user's":
-        site.home.journal.note_outside_result(str(old), old.stat(), is_delivered=False)
-    if flaw == "edited":
-        old.write_text("edited")
-    before = old.read_bytes()
-    site.place(
-        site.result([Entry("out/old", Kind.FILE, 0o644, base=digest_of(before))]),
-        replaceable=[] if flaw == "not in the record" else [str(old)],
-        is_untrusted=flaw == "borrowed",
-        may_write_outside=flaw != "borrowed",
-    )
-    assert old.read_bytes() == (before if flaw else b"new")
+@pytest.mark.parametrize("is_edited", [False, True])
+def test_a_file_outside_is_replaced_or_removed_only_as_the_task_saw_it(site, is_edited):
+    old, other = site.top / "out/old", site.top / ".bashrc"
+    base = digest_of(b"mine")
+    for path in (old, other) if is_edited else ():
+        path.write_text("edited")
+    items = Entry("out/old", Kind.FILE, 0o644), Entry(".bashrc", Kind.REMOVED)
+    data = site.result([each._replace(base=base) for each in items])
+    status, _ = site.place(data, mirror=True, is_exact=True)
+    assert (status is DeliveryStatus.FAILED) == other.exists() == is_edited
+    assert old.read_text() == ("edited" if is_edited else "new")

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from node.contents.manifest import Entry, Kind, Manifest
-from node.view.writes.upper_layers import DirectoryLayer
+from node.view.writes.upper_layers import UpperLayer
 from node.workspace import turns
 from node.workspace import workspace as workspaces
 from node.workspace.layout import Layout
@@ -77,9 +77,7 @@ def test_an_untouched_input_costs_a_further_task_one_look(machine, monkeypatch):
     assert workspace.tidy(workspace.changes())
     monkeypatch.setattr(os, "lstat", lambda path: looks.append(path) or lstat(path))
     workspace.build(layout, bool)
-    layer = DirectoryLayer(
-        workspace.path, [str(machine.directory)], workspace.placed, {}
-    )
+    layer = UpperLayer(workspace.path, [str(machine.directory)], workspace.placed, {})
     assert not layer.beneath
     changes = run(workspace, "cat d/* >all")
     assert workspace.tidy(changes) and sorted(changes.present) == ["all", "d"]

@@ -39,6 +39,7 @@ class Row(NamedTuple):
     needs: str = ""  # programs of this host
     combines: bool = True  # It changes no input, and succeeds.
     options: str = ""  # of the map
+    then: str = ""  # runs last; it sorts what has no order, and shows files elsewhere
 
 
 VALUES = "a.txt", "b c.txt", "it's.txt"
@@ -167,6 +168,70 @@ ROWS = {
     "a time-out of its own": slow_elsewhere("timeout 2 sh slow.sh && cat {}", ""),
 }
 
+
+def changing(line, where=HELPER, is_direct_without_views=False, setup="", then=""):
+    return Row(line, where, is_direct_without_views, setup, combines=False, then=then)
+
+
+def results_in(folder):
+    """Return a row that reads, replaces, appends to and removes files in a folder."""
+    return changing(
+        f"cat {folder}/rate {{}} >{folder}/{{}}.r; echo {{}} >>{folder}/log; "
+        f"mkdir -p {folder}/done; mv {folder}/{{}}.old {folder}/done/",
+        HELPER,
+        True,
+        f"mkdir -p {folder}; rm -rf {folder}/*; echo 9 >{folder}/rate\n"
+        f'for f in *.txt; do echo "$f" | tee "{folder}/$f.r" >"{folder}/$f.old"; done',
+        f"sort -o {folder}/log {folder}/log; cp -r {folder} copied",
+    )
+
+
+INSERT = """import sqlite3, sys
+with sqlite3.connect("db") as db:
+    db.execute("CREATE TABLE IF NOT EXISTS t (name)")
+    db.execute("INSERT INTO t VALUES (?)", sys.argv[1:])
+"""
+SELECT = """python3 -c 'import sqlite3
+print(sorted(sqlite3.connect("db").execute("SELECT * FROM t")))'; rm db"""
+UNZIP = "unzip -Z1 all.zip | sort; rm all.zip"
+FILES["insert.py"] = INSERT
+# test_differential.py mounts the folders that begin with /media, /run and /var.
+CHANGES = {
+    "results in /var/tmp": results_in("/var/tmp/th"),
+    "results on a USB disk": results_in("/media/usb"),
+    "results in a hidden folder": results_in("~/.local/state/app"),
+    "a mount that each machine has of its own": results_in("/media/pool"),
+    "a share of the desktop's": results_in("/run/user/1501/gvfs/share"),
+    "appends to a new file": changing("md5sum {} >>sums", then="sort -o sums sums"),
+    "equal appends to an old file": changing("echo x >>data/rate; : {}"),
+    "an append to a file that it has begun": changing("echo 1 >{}; echo 2 >>{}"),
+    "one new archive": changing("zip -q all.zip {}", DIRECT, True, then=UNZIP),
+    "one old archive": changing(
+        "zip -q all.zip {}", DIRECT, True, "zip -q all.zip data/rate", UNZIP
+    ),
+    "one database": changing("python3 insert.py {}", DIRECT, True, then=SELECT),
+    "one counter": changing(
+        "n=$(cat data/rate); echo $((n + 1)) >data/rate; echo {}", DIRECT, True
+    ),
+    "equal copies": changing("cp data/rate rate; : {}"),
+    "gzip": changing("gzip -n {}"),
+    "a move": changing("mv {} done/", setup="mkdir done"),
+    "a move of a hard link": changing(
+        "mv {} done/", DIRECT, True, "mkdir done; ln a.txt ../twin", "stat -c %h done/*"
+    ),
+    "a new hard link": changing("ln {} {}.l", DIRECT, True, then="stat -c %h *.l"),
+    "a move to TMPDIR": changing(
+        'mv {} "${TMPDIR:-/var/tmp}/"',
+        DIRECT,
+        True,
+        then="cat /var/tmp/*.txt; rm /var/tmp/*.txt",
+    ),
+    "an installation": changing(
+        "cp {} ~/tools/bin/", DIRECT, True, then="mv ~/tools/bin/*.txt data/"
+    ),
+}
+ROWS.update(CHANGES)
+
 LOOP = """code=0
 for value in {values}; do bash -c {line} bash "$value" || code=1; done
 exit $code
@@ -205,7 +270,7 @@ def combined(seed):
     )
 
 
-def _outcome(machine, row, script):
+def _outcome(machine, row, script, meanwhile=None):
     top = machine.user_home / "case"
     shutil.rmtree(str(top), ignore_errors=True)
     for name, text in FILES.items():
@@ -213,14 +278,21 @@ def _outcome(machine, row, script):
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(text)
     machine.own(top)
-    code, out, err = machine.sh(f"{row.setup}\n{script}", 120, cwd=top / "work")
+    script = f"{row.setup}\n{script}"
+    code, out, err = machine.sh(script, 120, cwd=top / "work")
+    if meanwhile is not None:
+        meanwhile()
+        code, _, err = machine.sh("leoronic_wait case", 120, cwd=top / "work")
+    if row.then:
+        out += machine.check(row.then, top / "work").encode()
     return (code, out, tree(top)), err.decode(errors="replace")
 
 
-def compare(machine, row, occupies_home):
+def compare(machine, row, occupies_home, meanwhile=None):
     """Check that a row gives the local result; return the places where its tasks ran.
 
-    A place is a machine's name, and whether the run was direct.
+    A place is a machine's name, and whether the run was direct. With `meanwhile`, the
+    map does not wait, and that function is called before its results are awaited.
     """
     requires.programs(*row.needs.split())
     values = " ".join(map(shlex.quote, VALUES))
@@ -228,10 +300,11 @@ def compare(machine, row, occupies_home):
     expected, err = _outcome(machine, row, LOOP.format(values=values, line=line))
     assert not err, "the line prints an error in a local loop: " + err
     call = f"leoronic_map --name case {row.options}"
+    call += " --no-wait" if meanwhile else ""
     script = f"{call} {shlex.quote(row.line)} -- {values}"
     if occupies_home:
         script = OCCUPIED.format(home=machine.address, map=script)
-    found, err = _outcome(machine, row, "leoronic_clean >&2\n" + script)
+    found, err = _outcome(machine, row, "leoronic_clean >&2\n" + script, meanwhile)
     assert found == expected, f"{row.line}\n{err}"
     tasks = [each for each in machine.rows() if each["state"] != "deleted"]
     assert len(tasks) == len(VALUES)
