@@ -113,7 +113,7 @@ def has_whole_tree(needs: Needs, run: Run) -> bool:
     submitter = needs.submitter
     if way is not Way.LOCAL or submitter is None:
         return way is Way.FULL
-    is_as_it_is = submitter.is_pool or asks_for_nodes_programs(needs, submitter)
+    is_as_it_is = not is_exact(needs) or asks_for_nodes_programs(needs, submitter)
     return not (is_as_it_is or run.is_sealed)  # The seal allows no such write.
 
 

@@ -73,3 +73,12 @@ def pytest_collection_finish():
 def _no_leak():
     yield
     assert not clear(), "a test left these in the environment"
+
+
+@pytest.fixture
+def gates():
+    """A folder through which a test and its running tasks see each other's files."""
+    from tests.support.helpers import nodes_folder  # after the asserts are rewritten
+
+    with nodes_folder() as folder:
+        yield folder

@@ -244,11 +244,10 @@ class Template:
         )
         kept = {marker for c in commands for marker in _markers_that_keep_paths(c)}
         contexts = _contexts(self.lines)
-        polls = [" ".join(c.words) for c in commands if _is_polling(c)]
-        # Whether it may wait for somebody else to change the caller's files.
-        self.polls_files = any(map(_TESTS_OUTSIDE.search, polls)) or any(
-            by_marker[m][0][0] != "{" for each in polls for m in MARKER.findall(each)
-        )
+        polls = [c.words for c in commands if _is_polling(c)]
+        markers = (m for words in polls for m in MARKER.findall("".join(words)))
+        self._polls_directory = any(by_marker[m][0][0] != "{" for m in markers)
+        self._polled = [word for words in polls for word in words[1:]]
         self.slots: dict[str, ValuePlaceholder] = {}  # by marker
         self._holes: dict[str, _Hole] = {}  # likewise
         start = 0
@@ -268,6 +267,15 @@ class Template:
         self._rest = text[start:]
         self._delimiters = {word for line in self.lines for word in line.delimiters}
         self._documents = self._count_delimiters(text)
+
+    def polls_files(self, variables: Mapping[str, str]) -> bool:
+        """Return whether it may wait for somebody else to change the caller's files."""
+
+        def expanded(word: str) -> str:
+            return _FIRST_VARIABLE.sub(lambda m: variables.get(m[1], "-"), word)
+
+        paths = map(expanded, self._polled)
+        return self._polls_directory or any(map(_OUTSIDE.match, paths))
 
     def fill(
         self, number: int = 1, row: Sequence[str] = (), whole: str | None = None
@@ -369,8 +377,9 @@ def _root_pattern(root: str) -> str:
     return start + "/" + name + r"(?![^/\s'\"`;&|()<>,:])"
 
 
-# A test of a file that may lie outside the directory, and is not the node's own.
-_TESTS_OUTSIDE = re.compile(r" -[defrsSwx] (?:\.\./|[~$]|/(?!(?:dev|proc|sys|run)/))")
+# A path that may lie outside the directory, and is not the node's own.
+_OUTSIDE = re.compile(r"\.\./|~/|/(?!(?:dev|proc|sys|run)/)")
+_FIRST_VARIABLE = re.compile(r"\A\$\{(\w+)\}")
 
 
 def _is_polling(command: syntax.Command) -> bool:

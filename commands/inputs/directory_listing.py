@@ -59,10 +59,12 @@ def with_index(
 
 
 def _data_outside(scope: Scope) -> Iterator[str]:
-    for path in (*scope.written, *scope.named, *scope.spelled):
-        if scope.is_data(path) and not scope.is_nodes(path):
-            if not is_within(path, scope.directory):
-                yield path
+    for path in (
+        *scope.written,
+        *filter(scope.is_data, (*scope.named, *scope.spelled)),
+    ):
+        if not (scope.is_nodes(path) or is_within(path, scope.directory)):
+            yield path
 
 
 def _may_be_written(path: str) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 from hashlib import sha256
-from typing import Sequence
+from typing import Mapping, Sequence
 
 from commands.adding import fields
 from commands.adding.options import Options
@@ -138,14 +138,14 @@ class Builder:
         """The files of the latest portion."""
         return self._reading.reply
 
-    async def first_tasks(self) -> list[NewTask]:
+    async def first_tasks(self, variables: Mapping[str, str]) -> list[NewTask]:
         """Check the commands of all rows, and return the tasks of the first batch."""
         await self._begin_portion()
         roots = () if self._recipe.no_send else self.reply.roots
         template = await template_of(self._call, self._values, roots)
         self._templates = [template]
         submitter = self._model.needs.submitter
-        if submitter is not None and template.polls_files:
+        if submitter is not None and template.polls_files(variables):
             self._hides_views = True
         if submitter is not None and roots:
             self._templates.append(await template_of(self._call, self._values, ()))
@@ -299,7 +299,8 @@ async def build_prepared(
     builder = Builder(call, prepared, reading)
     rest = None
     try:
-        tasks = await builder.first_tasks()
+        exported = shell.variables if shell else {}
+        tasks = await builder.first_tasks({**exported, **request.variables})
         read = reading.reply.variables_read
         await check_unsent(call, prepared.values.command, request, read)
         rest = builder if builder.remaining else None

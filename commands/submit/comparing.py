@@ -30,7 +30,7 @@ from records.digests import is_in_place, unsalted
 from records.needs import LargeData, Needs, StartTime, Workspace
 from records.record import UNFINISHED, Record, State
 from records.submitter import USUAL, Submitter
-from records.ways import Way, way_of
+from records.ways import Way, has_whole_tree, way_of
 
 READ_TOGETHER = 200  # tasks, whose results are read in one step
 MANY_VERSIONS = 8  # of one result, as of a list to which every task appends
@@ -217,7 +217,7 @@ class InputComparison:
         """Return a value's file outside the directory that its task has rewritten."""
         path = self.outside.rewritten_value(record, row)
         # What a view has fetched, no task could change.
-        is_users = path in self._fetched[record.label] and not _ran_at_home(record)
+        is_users = path in self._fetched[record.label] and not _wrote_directly(record)
         is_over = record.state in (State.DONE, State.FAILED)
         return path if is_over and not is_users else ""
 
@@ -263,7 +263,11 @@ class InputComparison:
     def edit_outside(self, record: Record, row: int) -> str:
         """Return a file that `look` has found changed, and that a task has used."""
         edit = self.outside.edit_for(record, row) if record.state is State.DONE else ""
-        return edit or next(iter(self._fetched.get(record.label, ())), "")
+        fetched = self._fetched.get(record.label, ())
+        used = (
+            path for path in fetched if not self.outside.is_of_another_row(path, row)
+        )
+        return edit or next(used, "")
 
     async def _edit_of_replaced(self, record: Record) -> str:
         """Return a file outside that a task has replaced, if it has changed since."""
@@ -342,9 +346,11 @@ def _without_inputs(needs: Needs) -> Needs:
     return needs._replace(files=(), workspace=kept, submitter=_lasting(needs.submitter))
 
 
-def _ran_at_home(record: Record) -> bool:
+def _wrote_directly(record: Record) -> bool:
     run = record.runs.get(record.telling_run() or "")
-    return run is not None and way_of(run.detail) in (Way.LOCAL, Way.DIRECT)
+    if run is None or has_whole_tree(record.needs, run):
+        return False
+    return way_of(run.detail) in (Way.LOCAL, Way.DIRECT)
 
 
 def _lasting(submitter: Submitter | None) -> Submitter:

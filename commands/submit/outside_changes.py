@@ -49,6 +49,7 @@ class OutsideChanges:
         self._top = ""
         self._spellings = SpelledPaths()  # of the line, without those by row
         self._by_row: list[Sequence[str]] = []
+        self._of_rows: set[str] | None = None  # all of those, once they are needed
         self._named: list[str] = []  # by portion: the files that single tasks name
         self._changed: set[str] = set()  # the spellings in `_changes`
         self._has_shared_change = False
@@ -81,6 +82,15 @@ class OutsideChanges:
         """Return whether the line itself names a file."""
         spelling = glob.escape(path)
         return any(spelling in each for each in (self._spellings.shared, *self._by_row))
+
+    def is_of_another_row(self, path: str, row: int) -> bool:
+        """Return whether only other rows' values name a file."""
+        if self._of_rows is None:
+            self._of_rows = set(chain(*self._by_row)).difference(
+                self._spellings.distinct()
+            )
+        spelling = glob.escape(path)
+        return spelling in self._of_rows and spelling not in self._by_row[row]
 
     def note(self, record: Record, first: Record) -> None:
         """Take in an earlier task, and its first try, which has created its results."""

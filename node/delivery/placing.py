@@ -233,7 +233,8 @@ class ResultPlacement:
         state = sqlite_files.state(staged.destination)
         action, status, writers = choice = self._choose(staged)
         self._choices[entry.path] = state, choice  # Choosing again would hash again.
-        for writer in writers:
+        is_database = bool(writers) and sqlite_files.is_database(staged.destination)
+        for writer in () if is_database else writers:  # That takes one transaction.
             raise arrival.void_for(Action.YIELD_TO_WRITER, entry, writer.who)
         if action in FOR_A_DIRECT_RUN:
             raise arrival.void_for(action, entry)

@@ -8,7 +8,9 @@ left there. So these two kinds of files are told apart from the rest:
     updated    It was opened to be read and written, or another was renamed over it. If
                it is new, the task would have used an existing one, as zip does.
 
-Until a task has appended to a file, its other opens for writing pass unexamined.
+A file that it creates in the node's memory counts as updated too (undelivered.py).
+Until a task has appended to a file, its other opens for writing are examined only for
+that.
 
 The parent process of tasks gets this source from its node, with what it imports.
 """
@@ -31,14 +33,28 @@ RENAMING = "rename", "renameat", "renameat2"
 WRITING = *OPENING, *CUTTING, *RENAMING
 PATHS_MAX = 1000  # of each kind; any other file counts as simply written
 ABSENT = "-"
+IN_MEMORY = "/dev/shm/", "/run/user/"
+
+
+def _given(pid: int, start: int, pointer: int) -> tuple[str, str]:
+    """Return a link to the folder at which a path begins, and that path."""
+    given = os.fsdecode(read_memory(pid, pointer, READ_BYTES_MAX).partition(b"\0")[0])
+    base = "cwd" if as_c_int(start) == AT_FDCWD else f"fd/{as_c_int(start)}"
+    return f"/proc/{pid}/{'root' if given[:1] == '/' else base}", given
+
+
+def _is_in_memory(pid: int, start: int, pointer: int) -> bool:
+    base, given = _given(pid, start, pointer)
+    return (given if given[:1] == "/" else os.readlink(base) + "/").startswith(
+        IN_MEMORY
+    )
 
 
 def _path_of(pid: int, start: int, pointer: int) -> tuple[str, str]:
     """Return a path as a process names it without links, and how that file looks."""
-    given = os.fsdecode(read_memory(pid, pointer, READ_BYTES_MAX).partition(b"\0")[0])
+    base, given = _given(pid, start, pointer)
     folder, name = os.path.split(given)
-    base = "cwd" if as_c_int(start) == AT_FDCWD else f"fd/{as_c_int(start)}"
-    fd = os.open(f"/proc/{pid}/{'root' if given[:1] == '/' else base}/{folder}", O_PATH)
+    fd = os.open(f"{base}/{folder}", O_PATH)
     try:
         path = os.path.join(os.readlink(f"/proc/self/fd/{fd}"), name)
         try:
@@ -65,7 +81,7 @@ class WriteLog:
                 if self._appended:
                     self._spoil(os.readlink(f"/proc/{pid}/fd/{as_c_int(words[0])}"))
             elif call == "creat":
-                self._note_open(pid, AT_FDCWD, words[0], os.O_WRONLY | os.O_TRUNC)
+                self._note_open(pid, AT_FDCWD, words[0], os.O_WRONLY | os.O_CREAT)
             elif call == "open":
                 self._note_open(pid, AT_FDCWD, words[0], words[1])
             elif call == "openat":
@@ -87,6 +103,8 @@ class WriteLog:
             elif look and len(self._appended) < PATHS_MAX:
                 self._appended[path] = look
         elif kind & os.O_RDWR and not flags & (os.O_TRUNC | os.O_EXCL):
+            self._note_update(pid, start, pointer)
+        elif flags & os.O_CREAT and _is_in_memory(pid, start, pointer):
             self._note_update(pid, start, pointer)
         elif kind & os.O_ACCMODE and self._appended:
             self._spoil(_path_of(pid, start, pointer)[0])

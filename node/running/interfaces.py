@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import Awaitable, Callable, Container, Mapping, Sequence
+from typing import Awaitable, Callable, Collection, Container, Mapping, Sequence
 
 from records.compat import NamedTuple, Protocol
 from records.ended import Lack, Void
@@ -134,7 +134,7 @@ class WriteReport(NamedTuple):
 
     # Each with its size and time before the first append; None if it was absent.
     appended: Mapping[str, tuple[int, int] | None] = {}
-    updated: Container[str] = ()
+    updated: Collection[str] = ()
 
 
 class FinishedRun(NamedTuple):

@@ -21,9 +21,11 @@ from leoronic.shared.file_status import (
     TICK_S,
     has_size_and_time,
     is_touched_since,
+    is_written_since,
     stamp_of,
 )
 from leoronic.shared.tree import view_root
+from node.contents import sqlite_files
 from node.contents.disk_presence import is_full
 from node.contents.filesystem import status_of
 from node.contents.manifest import Entry, Kind
@@ -205,6 +207,10 @@ class DirectWay:
             return False
         delivered_ns = self._times.delivered_at(path)
         submitter = self._record.needs.submitter or Submitter()
+        if status is not None and sqlite_files.has_log(path):  # Its copy has that too.
+            logs = filter(None, map(status_of, [path, path + sqlite_files.LOGS[0]]))
+            if not any(is_written_since(s, submitter.listed_us * 1000) for s in logs):
+                return False
         is_delivered = delivered_ns >= submitter.listed_us * 1000
         if status is None and is_delivered:
             return False

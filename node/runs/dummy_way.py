@@ -20,7 +20,7 @@ from node.running.interfaces import (
 from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of, void_by_denial
 from node.runs.live_files import LiveFiles
 from node.runs.questions import Questions
-from node.runs.undelivered import left_on_node, void_by_removal
+from node.runs.undelivered import left_on_node, removes_files, void_by_removal
 from node.view.entries import AWAY, CHANGED, WITHHELD, FileRow
 from node.view.places import child_of
 from node.view.worker.known_jobs import KnownJob
@@ -224,9 +224,10 @@ class DummyWay:
         used = dummies.used() if dummies.signatures else ""
         capture = directory.capture_at(workspace.path)
         changes = None if used else directory.changes(run, workspace)
-        void = void_by_removal(run, changes, left_on_node(self._job, run.record))
-        if void is not None:
-            return used, CollectedRun(void=void)
+        if removes_files(run, changes):
+            void = void_by_removal(run, left_on_node(self._job, run))
+            if void is not None:
+                return used, CollectedRun(void=void)
         if changes is not None and run.writes is not None:
             top = os.path.realpath(workspace.path)
             changes = with_writing(changes, run.writes, top, workspace)

@@ -8,20 +8,16 @@ from __future__ import annotations
 
 import os
 import stat
-from contextlib import suppress
-from itertools import islice
 
-from leoronic.shared.file_status import TICK_S, is_touched_since
+from node.contents.filesystem import status_of
 from node.contents.manifest import Kind
 from node.running.interfaces import FinishedRun
+from node.view.places import is_nodes
 from node.view.worker.known_jobs import KnownJob
 from node.workspace.changes import Changes
 from records.ended import Lack, Void
-from records.record import Record
 from records.ways import asks_for_nodes_programs, is_exact, removes_at_home
 
-FOLDERS_MAX = 1000  # that are searched in one place
-SEMAPHORE = "sem."  # begins the name of one
 ADVICE = ". To keep removed files, add --no-remove"
 
 
@@ -32,11 +28,9 @@ def removes_files(run: FinishedRun, changes: Changes | None) -> bool:
     return any(entry.kind is Kind.REMOVED for entry in changes.entries)
 
 
-def void_by_removal(
-    run: FinishedRun, changes: Changes | None, left: Void | None
-) -> Void | None:
-    """Return why a run is void. `left` names a place, and says what would serve."""
-    if left is None or not removes_files(run, changes):
+def void_by_removal(run: FinishedRun, left: Void | None) -> Void | None:
+    """Return why a run that `removes_files` is void, if it has `left` any somewhere."""
+    if left is None:
         return None
     needs = run.record.needs
     what = f"it removes a file, which it may have moved to {left.what}"
@@ -45,33 +39,41 @@ def void_by_removal(
     return Void(left.kind if is_exact(needs) else Lack.HOME, what)
 
 
-def left_on_node(job: KnownJob, record: Record) -> Void | None:
+def left_on_node(job: KnownJob, run: FinishedRun) -> Void | None:
     """For a run without the caller's tree: name a path to which it may have written.
 
     With --mirror, the user has asked for the removals whatever the line does.
     """
-    needs = record.needs
+    needs = run.record.needs
+    scope = job.index.scope
     if job.is_local or (needs.workspace and needs.workspace.mirror):
         return None
-    path = needs.submitter.outside if needs.submitter else ""
-    written = (p for p in job.index.scope.written if os.path.lexists(p) and p != "/")
-    path = path or next(written, "")
-    return Void(Lack.HOME, f"{path} on another machine") if path else None
+    written = (p for p in scope.written if not scope.is_nodes(p) and os.path.lexists(p))
+    path = (needs.submitter and needs.submitter.outside) or next(written, "")
+    return (
+        Void(Lack.HOME, f"{path} on another machine") if path else left_in_memory(run)
+    )
 
 
 def left_in_memory(run: FinishedRun) -> Void | None:
-    """Name a file that a run may have left in the node's /dev/shm."""
-    path = first_file("/dev/shm", int((run.at - TICK_S) * 1e9))
-    return Void(Lack.HOME, path) if path else None
+    """Name a file that a run has left in the node's /dev/shm or the like."""
+    written = (*run.writes.appended, *run.writes.updated) if run.writes else ()
+    for path in written:
+        if (
+            path.startswith(("/dev/", "/run/user/"))
+            and is_nodes(path)
+            and _has_contents(path)
+        ):
+            return Void(Lack.HOME, path)
+    return None
 
 
-def first_file(top: str, since_ns: int = 0) -> str:
-    """Return a file of ours with contents in a tree, if it has changed since a time."""
-    for folder, _, files in islice(os.walk(top), FOLDERS_MAX):
-        for path in (f"{folder}/{n}" for n in files if not n.startswith(SEMAPHORE)):
-            with suppress(OSError):
-                status = os.lstat(path)
-                is_ours = status.st_uid == os.geteuid() and stat.S_ISREG(status.st_mode)
-                if is_ours and status.st_size and is_touched_since(status, since_ns):
-                    return path
-    return ""
+def has_files(top: str) -> bool:
+    """Return whether a tree has a file that is not empty."""
+    paths = (f"{folder}/{name}" for folder, _, names in os.walk(top) for name in names)
+    return any(map(_has_contents, paths))
+
+
+def _has_contents(path: str) -> bool:
+    status = status_of(path)
+    return status is not None and stat.S_ISREG(status.st_mode) and status.st_size > 0

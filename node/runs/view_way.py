@@ -48,7 +48,7 @@ from node.workspace.writing import with_writing
 from records.ended import Lack, Void
 from records.record import Record
 from records.series import series_of
-from records.ways import Way
+from records.ways import Way, is_exact
 
 if TYPE_CHECKING:
     from node.view.server_messages import BeginAnswer
@@ -81,7 +81,9 @@ class ViewWay:
         self._is_whole = self._session.is_whole
         self._directory = RunDirectory(views.slots, runs[0], self._way)
         self._directory.takes_all_results = EARLIER_RESULTS in misses_of(self._record)
-        self._outside = OutsideFiles(views.slots.files.contents)
+        self._outside = OutsideFiles(
+            views.slots.files.contents, is_exact(self._record.needs)
+        )
         self._layers: InputLayers | None = None
         self._lent: LentInputs | None = None  # once the view is ready
         self._questions: Questions | None = None  # likewise
@@ -470,13 +472,13 @@ class ViewWay:
         if outside.void or not undelivered.removes_files(run, changes):
             return changes, outside.void
         left = self._left_behind(run, outside)
-        return changes, undelivered.void_by_removal(run, changes, left)
+        return changes, undelivered.void_by_removal(run, left)
 
     def _left_behind(self, run: FinishedRun, outside: OutsideOutcome) -> Void | None:
         job = self._session.job
         if not self._is_whole:
-            return undelivered.left_on_node(job, run.record)
-        if undelivered.first_file(f"{self._directory.slot.folder}/tmp"):
+            return undelivered.left_on_node(job, run)
+        if undelivered.has_files(f"{self._directory.slot.folder}/tmp"):
             return Void(Lack.DIRECT, "TMPDIR")
         if outside.dropped:
             return Void(Lack.HOME, outside.dropped)

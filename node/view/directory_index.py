@@ -94,7 +94,8 @@ class Scope(NamedTuple):
 
     def installed_folders(self) -> list[str]:
         """Return where programs are installed, apart from the system's folders."""
-        own = (prefix for prefix in self.prefixes if not self.is_system(prefix))
+        prefixes = dict.fromkeys([*self.prefixes, places.child_of(self.home, ".local")])
+        own = (prefix for prefix in prefixes if not self.is_system(prefix))
         return [
             f"{prefix}/{name}" for prefix in own for name in places.INSTALLED_FOLDERS
         ]

@@ -56,6 +56,12 @@ def is_within_any(path: str, tops: Iterable[str]) -> bool:
     return any(is_within(path, top) for top in tops)
 
 
+def users_disks_around(path: str) -> str:
+    """Return the folder in /run below which a desktop mounts a path's disk, or ''."""
+    found = _USERS_DISKS.match(path)
+    return found[0] if found else ""
+
+
 def is_nodes(path: str) -> bool:
     """Return whether a path is in a folder of which each machine has its own."""
     return is_within_any(path, NODES_FOLDERS) and not _USERS_DISKS.match(path)

@@ -25,6 +25,8 @@ from tests.support.versions.releases import checkout
 pytestmark = pytest.mark.slow
 node_of = released_sessions.node_of
 OPTION = re.compile(r"(?<![\w-])--?[a-z0-9][a-z-]*")
+# The examples whose output has a row in the changelog.
+CHANGED_IN_THE_LOG = ["{ ls log*\n} 2>/dev/null"]
 
 
 @pytest.fixture
@@ -368,4 +370,6 @@ def test_the_examples_of_the_manual_print_the_same_data(tmp_path):
             before, now = at_once(
                 [partial(play, p, steps, tmp_path / (name + side)) for p, side in sides]
             )
+            for line in CHANGED_IN_THE_LOG:
+                before.pop(line, now.pop(line, None))
             assert now == before and any(text for _, text in before.values())

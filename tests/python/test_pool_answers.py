@@ -193,7 +193,7 @@ with Cluster(on=FAR) as pool, warnings.catch_warnings(record=True) as warned:
 
 
 @pytest.mark.slow
-def test_a_named_pool_runs_only_missing_and_changed_calls(near, folder, tmp_path):
+def test_a_named_pool_runs_only_missing_and_changed_calls(near, folder, gates):
     text = """
 import os
 from leoronic import Cluster
@@ -216,7 +216,7 @@ with Cluster("exact", on=FAR) as pool:
     calls = [pool.submit(call, x, {"a", "b", "c", "d"}) for x in range(6)]
     print([call.exception() or call.result() for call in calls])
 """
-    ledger = tmp_path / "ledger"
+    ledger = gates / "ledger"
     (folder / "which.txt").write_text("offset")
 
     def computed(added, offset):

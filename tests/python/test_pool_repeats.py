@@ -86,24 +86,24 @@ def cluster(request, top):
 
 
 @pytest.fixture
-def outcome(cluster, top, tmp_path):
+def outcome(cluster, top, tmp_path, gates):
     def outcome(mishap, **options):
         near, folder = cluster.nodes[0], top / tmp_path.name
         folder.mkdir()
         near.sh("leoronic_cancel --yes all")
         until("both take tasks", lambda: len(near.ready()) == 2)
         text = (AS_TASKS if "name" in options else "") + SCRIPT % mishap
-        names = {"GATES": str(tmp_path), "FAR": FAR, "OPTIONS": options}
+        names = {"GATES": str(gates), "FAR": FAR, "OPTIONS": options}
         return run(near, folder, text, seconds=60, **names)
 
     return outcome
 
 
-def test_a_machine_is_cut_off_and_returns(cluster, outcome, tmp_path):
+def test_a_machine_is_cut_off_and_returns(cluster, outcome, gates):
     near, far = cluster.nodes
     with ThreadPoolExecutor(1) as thread:
         printed = thread.submit(outcome, "pass_gate('never')")
-        until("it has written files", (tmp_path / "begun").exists, 100)
+        until("it has written files", (gates / "begun").exists, 100)
         os.kill(far.pid, signal.SIGSTOP)
         try:
             until("its link has ended", lambda: FAR not in near.ready())

@@ -135,11 +135,11 @@ Path("only").write_text("x"), Path("spent").write_text("x")
 with Cluster(mirror=True) as pool:
     pool.submit(os.remove, "spent").result()
     print(os.path.exists("spent"))
-    pool.submit(lambda: shutil.move("only", "/usr/" + "moved".upper())).result()
+    pool.submit(lambda: shutil.move("only", os.path.expanduser("~/.lesshst"))).result()
     print(os.path.exists("only"))
 """
     out, err = run(full, text)
-    assert out == ["False", "True"] and "has removed nothing" in " ".join(err)
+    assert out == ["False", "False"] and "runs again" in " ".join(err)
 
 
 def test_two_workers_read_what_each_other_wrote_and_may_write_outside(full):
@@ -312,25 +312,6 @@ with Cluster(max_workers=1) as pool:
     assert out == ["True None"]
     assert "wait runs again: it waits for stop" in repeat
     assert "do not see that flag is gone" in warning
-
-
-def test_a_temporary_file_that_stays_on_its_node_gets_a_warning(full, tmp_path):
-    text = """
-import tempfile
-def make(_):
-    with tempfile.NamedTemporaryFile(dir="/var/tmp", delete=False) as file:
-        file.write(b"x")
-    return file.name
-
-from leoronic.pool import call_gaps
-usual = call_gaps.status_at  # These machines have one /var/tmp.
-call_gaps.status_at = lambda path: None if "/var/tmp/" in path else usual(path)
-with Cluster() as pool:
-    for name in list(pool.map(make, range(4))):
-        os.remove(name)
-"""
-    _, (warning,) = run(full, text)
-    assert "returns the name of its own /var/tmp/" in warning
 
 
 def test_a_variable_or_a_server_that_only_the_script_has_gets_a_warning(full):

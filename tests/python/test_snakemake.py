@@ -275,8 +275,7 @@ def test_failures_leave_logs_and_no_outputs_and_resources_are_passed_on(cluster)
     code, printed = run(cluster, folder, "--executor=leoronic", "-j4", *options)
     assert code == 1
     left = {"Snakefile", "asked", "kept", "logs/failed.log", "memory"}
-    backup = "kept.~1~"  # made whenever a failed task replaces a file
-    assert set(contents(folder)) == {*left, backup}, printed
+    assert set(contents(folder)) == left, printed
     assert (folder / "kept").read_text() == "precious\n"
     assert (folder / "logs/failed.log").read_text() == "why\n"
     assert "mem_mb=1000" in printed

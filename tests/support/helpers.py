@@ -6,8 +6,9 @@ import random
 import socket
 import subprocess
 import sys
+import tempfile
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 CHECKOUT = Path(__file__).resolve().parents[2]
@@ -184,3 +185,12 @@ def calls_of(work):
     finally:
         sys.setprofile(None)
     return events.count("call") + events.count("c_call")
+
+
+@contextmanager
+def nodes_folder():
+    """Yield a folder that tasks use as it is, even in a view: for gates and ledgers."""
+    places = (p for p in ("/run", "/run/lock", "/dev/shm") if os.access(p, os.W_OK))
+    with tempfile.TemporaryDirectory(dir=next(places)) as folder:
+        os.chmod(folder, 0o777)
+        yield Path(folder)

@@ -98,6 +98,8 @@ class MountPlanner:
         top = scope.directory
         nodes = [*places.NODES_FOLDERS, *places.DESKTOP_SOCKETS, *self._own]
         callers = [path for path in scope.mounts if is_within(path, "/run")]
+        used = *scope.named, *scope.written, *scope.spelled
+        callers += set(filter(None, map(places.users_disks_around, used)))
         special = _special_files(scope) if is_local else []
         if is_local:
             nodes += [*_installed(scope), *_caches(scope), *special]
@@ -114,8 +116,9 @@ class MountPlanner:
         mounts = {path: NODE + os.path.realpath(path) for path in nodes}
         mounts.update({path: CALLER + path for path in callers})
         mounts[top] = DIRECTORY
-        steps += [["bind", "directory", "root" + DIRECTORY]]
-        steps += [["bind", "tmp", "root" + TEMPORARY], ["pivot", "root", NODE]]
+        if not is_within(top, TEMPORARY):  # as that of a task which a task has added
+            steps.append(["bind", "tmp", "root" + TEMPORARY])
+        steps += [["bind", "directory", "root" + DIRECTORY], ["pivot", "root", NODE]]
         steps.append(["alias", "/", CALLER])
         for path in sorted(mounts):
             verb = "bind" if path == top else "bind if there"

@@ -345,9 +345,10 @@ class MountedTrees:
     def _owner_of(self, inode: Inode) -> tuple[int, int]:
         """An overlay can write only to what is ours, and only below our directories."""
         scope = inode.tree.mirror.source.scope
+        writable = *scope.own, *places.SCRATCH
         is_above_mine = inode.row.is_directory and (
             not scope.is_system(inode.path)
-            or any(places.is_within(own, inode.path) for own in scope.own)
+            or any(places.is_within(own, inode.path) for own in writable)
         )
         if inode.row.is_mine or inode.tree.top != "/" or is_above_mine:
             return self._owner

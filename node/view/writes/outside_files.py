@@ -11,6 +11,9 @@ change then has one of these fates:
     one that may not be delivered     void, for a direct run   the same
     any other                         is delivered             the same
 
+A task without `is_exact` (records/ways.py) may only create files there, and is
+otherwise void, for home.
+
 All of this may block.
 """
 
@@ -46,7 +49,8 @@ class OutsideOutcome(NamedTuple):
 class OutsideFiles:
     """The files that one run has outside its directory. It has none until `build`."""
 
-    def __init__(self, contents: ContentStore) -> None:
+    def __init__(self, contents: ContentStore, is_exact: bool = True) -> None:
+        self._is_exact = is_exact
         self.path = ""
         self.lower = ""  # shows the caller's files
         self.workspace: WorkspaceDirectory | None = None
@@ -106,19 +110,15 @@ class OutsideFiles:
         entries = []
         dropped = ""
         for entry in (each._replace(path="/" + each.path) for each in own.entries):
-            path, shown = entry.path, scope.shown_path(entry.path)
-            if not scope.is_cache(path):
-                if not scope.may_deliver(path):
-                    void = Void(Lack.DIRECT, f"it changes {shown}, which is installed")
-                    return OutsideOutcome(void=void)
-                entries.append(entry)
-            elif is_local and scope.may_deliver(path):
-                entries.append(entry)
-            elif _is_named(entry, scope) and not is_local:
-                void = Void(Lack.HOME, f"it changes {shown}, which is in a cache")
+            void = self._void_by(entry, scope, is_local)
+            if void is not None:
                 return OutsideOutcome(void=void)
-            elif entry.size and not is_bytecode(path):
-                dropped = shown
+            if not scope.is_cache(entry.path):
+                entries.append(entry)
+            elif is_local and scope.may_deliver(entry.path):
+                entries.append(entry)
+            elif entry.size and not is_bytecode(entry.path):
+                dropped = scope.shown_path(entry.path)
         present = {"/" + path: status for path, status in own.present.items()}
         changes = own._replace(
             entries=entries,
@@ -129,6 +129,21 @@ class OutsideFiles:
             },
         )
         return OutsideOutcome(changes, dropped)
+
+    def _void_by(self, entry: Entry, scope: Scope, is_local: bool) -> Void | None:
+        path = entry.path
+        what = f"it changes {scope.shown_path(path)}, which is "
+        if scope.is_cache(path):
+            is_lost = not is_local and _is_named(entry, scope)
+            return Void(Lack.HOME, what + "in a cache") if is_lost else None
+        if not scope.may_deliver(path):
+            return Void(
+                Lack.DIRECT if self._is_exact else Lack.HOME, what + "installed"
+            )
+        is_own = self.workspace is not None and path[1:] in self.workspace.placed
+        if entry.base and not (self._is_exact or is_own):
+            return Void(Lack.HOME, what + "outside the directory")
+        return None
 
 
 def _is_named(entry: Entry, scope: Scope) -> bool:

@@ -15,7 +15,7 @@ from tests.support.clusters.distant_worker import unshare_command
 from tests.support.clusters.nodes import Cluster, Member
 from tests.support.clusters.real_ghosts import GhostCluster
 from tests.support.fakes.offline_comrade import OfflineComrade
-from tests.support.helpers import PATIENCE_S, until
+from tests.support.helpers import PATIENCE_S, nodes_folder, until
 from tests.support.tiers import extra
 
 CORES = {"LEORONIC_CORES": "4"}
@@ -43,9 +43,13 @@ def printed(values, size):
 
 
 @contextmanager
-def mapping(node, count, size, *options, is_first_slow=True):
+def mapping(*words, **more):
     """Start a map whose first task waits for a gate. Nothing reads its stdout yet."""
-    gate = node.top / "gate"
+    with nodes_folder() as folder:
+        yield from _mapping(folder / "gate", *words, **more)
+
+
+def _mapping(gate, node, count, size, *options, is_first_slow=True):
     hold = f"[ {{}} != 1 ] || until [ -e {shlex.quote(str(gate))} ]; do sleep .1; done"
     line = f"{hold if is_first_slow else ':'}; printf '%{size - 1}d\\n' {{}}"
     words = ["map", "--name", "job", *options, line, "--", *range(1, count + 1)]

@@ -44,9 +44,9 @@ def nodes(tmp_path_factory):
 class Job:
     """A map of three large files, of which the last cannot be read yet."""
 
-    def __init__(self, node, directory, name):
+    def __init__(self, node, directory, name, gates):
         self.node, self.directory, self.name = node, directory, name
-        self.log, self.process = directory.parent / (name + ".log"), None
+        self.log, self.process = gates / (name + ".log"), None
         self.log.touch()
         for file_name in NAMES:
             with (directory / file_name).open("w") as file:
@@ -89,9 +89,9 @@ class Job:
 
 
 @pytest.fixture
-def job(request, nodes, tmp_path):
+def job(request, nodes, tmp_path, gates):
     name = "job" + os.urandom(4).hex()
-    job = Job(nodes[getattr(request, "param", "comrade")], tmp_path, name)
+    job = Job(nodes[getattr(request, "param", "comrade")], tmp_path, name, gates)
     yield job
     if (tmp_path / "c.hold").exists():
         job.release()

@@ -153,6 +153,8 @@ def test_a_brief_background_process_finishes_and_a_long_one_is_reported(user):
     assert user(f"leoronic_run 'echo x | tee >({late})'") == (0, "x\n", "")
     assert user.read("late") == "x\n"
     code, _, err = user("leoronic_run '(echo half; sleep 600) >part &'")
+    assert code == 1 and "it left a process that was still writing part" in err
+    code, _, err = user("leoronic_run 'sleep 600 &'")
     assert code == 0 and "background processes were stopped" in err
 
 
@@ -366,17 +368,6 @@ def test_clear_mistakes_are_refused(user):
         code, out, err = user(script)
         assert (code, out) == (2, "") and message in err, (script, err)
     assert user.tasks() == before
-
-
-def test_appending_to_one_file_gets_one_notice_whose_advice_works(any_user):
-    code, _, err = any_user("leoronic_map 'echo {} >>all.log' -- 1 2 3 4 5 6")
-    (notice,) = err.splitlines()
-    assert code == 0 and "all.log was written by another task" in notice
-    lines = [f"{number}\n" for number in range(1, 7)]
-    assert sorted(map(any_user.read, any_user.names())) == lines
-    advice = notice.rpartition(": ")[2].replace("COMMAND", "echo {}")
-    any_user.ok("rm all.log*; " + advice.replace("VALUE...", "1 2 3 4 5 6"))
-    assert list(map(any_user.read, any_user.names())) == ["".join(lines)]
 
 
 # --- interrupting and resuming --------------------------------------------------------

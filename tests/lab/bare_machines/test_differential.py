@@ -109,7 +109,7 @@ class TestWithHelpers:
 
     @pytest.mark.parametrize("name", AWAY_CASES)
     def test_changes_arrive_when_the_caller_returns(self, lan, name):
-        """The first task shows what the others need. They run in its absence."""
+        """The first tasks show what the last needs. That runs in its absence."""
         laptop, helper = lan.first, lan.workers[0]
         row = CHANGES[name]
         row = row._replace(line=f"sleep 1; {row.line}", options="--at-most 1")
@@ -118,7 +118,9 @@ class TestWithHelpers:
             return [each["state"] for each in helper.rows()]
 
         def leave_until_the_end():
-            until("a task has ended", lambda: states().count("waiting") < 2, 60)
+            until("a task has ended", lambda: "done" in states(), 60)
+            if name in WITHOUT_CALLER:
+                until("it has a trace", lambda: states().count("done") > 1, 60)
             with switched_off(lan, laptop):
                 until("the helper has done all it can", lambda: is_idle(helper), 60)
                 if name in WITHOUT_CALLER:

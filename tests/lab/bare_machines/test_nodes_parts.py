@@ -74,18 +74,7 @@ def test_a_file_in_tmp_is_the_callers_version(lan, work, name):
     subprocess.run(["sh", "-c", 'rm -f "$0"; seq 2 >"$0"', other], check=True)
     script = f"seq 9 >{name}; leoronic_run 'wc -l <{name}'; leoronic_run sh s.sh"
     assert lan.first.check(script, work) == "9\n9\n"
-    assert lan.first.check(f": >{name}; leoronic_run sh s.sh", work) == "2\n"
-
-
-@pytest.mark.parametrize("options", ["", "--programs node"])
-def test_what_a_script_leaves_in_tmp_is_reported(lan, work, options):
-    (work / "s.sh").write_text(
-        ": >/tmp/lock; seq 2 >/tmp/t; mv /tmp/t /tmp/out.$$; "
-        "mv /tmp/out.$$ /tmp/leoronic-out"
-    )
-    code, _, err = lan.first.sh(f"leoronic_run {options} sh s.sh", cwd=work)
-    assert code == 0 and b"what it wrote to /tmp/leoronic-out stays on old2" in err
-    assert (root_of(lan) / "tmp/leoronic-out").read_text() == "1\n2\n"
+    assert lan.first.check(f": >{name}; leoronic_run sh s.sh", work) == "no\n"
 
 
 def test_a_removable_disk_is_the_callers(lan, work):

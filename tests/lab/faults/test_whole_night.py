@@ -18,7 +18,6 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 import pytest
-from node.runs.partial_results import UNSEEN_S
 
 from tests.support.clusters.large_data import library
 from tests.support.faults.removable_disks import files_in, filled, removable_disk
@@ -55,8 +54,6 @@ class Night:
     def __init__(self, lan, disks):
         self.lan, self.laptop, self.disks = lan, lan.first, disks
         self.has_filled_workspaces = False
-        self.has_unseen_writes = False  # The laptop lost power just as it went on.
-        self._thawed_at = -UNSEEN_S
         self._locks = defaultdict(threading.Lock)
 
     def strike(self, rng):
@@ -112,12 +109,10 @@ class Night:
                     with suppress(ProcessLookupError):
                         os.kill(pid, sent)
                 time.sleep(4 * seconds * (sent == signal.SIGSTOP))
-            self._thawed_at = time.monotonic()
 
     def restart(self, number, seconds):
         first, second = self.disks[:: 1 if number % 2 else -1]
         with self._locks[self.laptop], self._locks[first], self._locks[second]:
-            self.has_unseen_writes = time.monotonic() < self._thawed_at + UNSEEN_S
             self.laptop.power_off()
             first.unmount()
             second.unmount()
@@ -221,46 +216,6 @@ def runs_of(laptop, path):
     return laptop.check("\n".join(f"leoronic_why {each}" for each in ids))
 
 
-def without_reported_backups(files, said):
-    """A partial result that no node has seen could be the user's file, so it stays."""
-    said = " ".join(said.split())
-
-    def is_excused(path):
-        report = f"the previous version is in {os.path.basename(path)}"
-        is_partial = files[path].startswith(b"unfinished")
-        return path.endswith(".~1~") and is_partial and report in said
-
-    return {path: data for path, data in files.items() if not is_excused(path)}
-
-
-@pytest.mark.ci
-def test_a_write_just_before_a_power_cut_is_kept_if_the_node_has_not_seen_it():
-    with machines_and_disks(random.Random(1)) as (lan, (_, out)):
-        laptop = lan.first
-        folder = laptop.folder("work")
-        (folder / "s.sh").write_text(
-            "[ -e /mnt/go ] && echo finished || { echo unfinished; sleep 600; }"
-        )
-        out.point.chmod(0o777)
-        laptop.check("; ".join(f"leoronic_drain {w.address}" for w in lan.workers))
-        line = "bash s.sh >/mnt/out/{}"
-        laptop.check(f"leoronic_map --no-wait --name second '{line}' -- a", folder)
-        until("it has begun", lambda: files_in(out.point) == {"a": b"unfinished\n"})
-        for pid in laptop.pids():
-            with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGSTOP)
-        time.sleep(UNSEEN_S + 2)
-        (out.point / "a").touch()
-        laptop.power_off()
-        (out.point.parent / "go").touch()
-        laptop.start()
-        assert await_end(laptop) == []
-        found = files_in(out.point)
-        assert found == {"a": b"finished\n", "a.~1~": b"unfinished\n"}
-        said = laptop.check("leoronic_wait second 2>&1")
-        assert list(without_reported_backups(found, said)) == ["a"], said
-
-
 @pytest.mark.ci
 def test_waiting_results_do_not_fill_the_workers():
     with machines_and_disks(random.Random(1), worker_mb=100) as (lan, (_, out)):
@@ -304,30 +259,6 @@ def test_workers_that_mount_the_same_disk_wait_for_it_too():
         out.mount()
         assert await_end(laptop) == []
         assert files_in(out.point / "o") == files
-
-
-@pytest.mark.ci
-def test_a_workers_partial_result_goes_when_the_whole_one_is_delivered():
-    with machines_and_disks(random.Random(1), sharing="--rbind") as (lan, (_, out)):
-        laptop = lan.first
-        folder = laptop.folder("work")
-        (folder / "s.sh").write_text(
-            "echo; until [ -e /mnt/go ]; do sleep 0.1; done; head -c 1M /dev/zero"
-        )
-        out.point.chmod(0o777)
-        lan.drain_callers()
-        laptop.check("leoronic_map --no-wait 'bash s.sh >/mnt/out/{}' -- a", folder)
-        until("it has begun", lambda: files_in(out.point) == {"a": b"\n"})
-        with filled(out.point):
-            laptop.check("; ".join(f"leoronic_drain {w.address}" for w in lan.workers))
-            (out.point.parent / "go").touch()
-            until("it is set aside", (out.point / "a.leoronic-partial").exists)
-        out.unmount()
-        out.mount()  # As another device, it no longer counts as shared.
-        laptop.check(f"leoronic_undrain {lan.workers[0].address}")
-        assert await_end(laptop) == []
-        assert os.listdir(str(out.point)) == ["a"]
-        assert (out.point / "a").read_bytes() == b"\n" + bytes(1 << 20)
 
 
 @pytest.mark.ci
@@ -387,11 +318,9 @@ def test_a_library_is_complete_in_the_morning(seed, tmp_path):
             assert is_excused, laptop.check(f"leoronic_why {row['id']}")
         print(f"{len(failed)} tasks need a retry")
         laptop.check("leoronic_retry all" if failed else ":")
-        said = laptop.check(f"leoronic_wait {' '.join(LINES)} 2>&1")
+        laptop.check(f"leoronic_wait {' '.join(LINES)}")
         for disk, files in zip(disks, expected):
             found = files_in(disk.point)
-            if night.has_unseen_writes:
-                found = without_reported_backups(found, said)
             wrong = sorted(p for p in {*found, *files} if found.get(p) != files.get(p))
             assert not wrong, f"{wrong}\n{runs_of(laptop, wrong[0])}"
         count = len(laptop.rows())

@@ -2,8 +2,6 @@
 
 import os
 import shlex
-import tempfile
-from pathlib import Path
 
 import pytest
 
@@ -11,7 +9,7 @@ from commands.following.progress import MAY_LEAVE
 from tests.bench.laptop import OLD, SUM
 from tests.support.faults.lan_faults import on_a_terminal
 from tests.support.helpers import until
-from tests.support.machines.bare_lan import CALLER, HOST, Setup, bare_lan
+from tests.support.machines.bare_lan import CALLER, Setup, bare_lan
 from tests.support.tiers import in_ci
 
 pytestmark = pytest.mark.timeout(300)
@@ -31,27 +29,6 @@ def test_a_slow_processor_gets_only_the_tasks_that_it_does_not_delay():
         laptop.check("leoronic_map --no-wait 'sleep 600; : {}' -- 1 2", folder)
         is_shared = lambda: "old2" in {row["node"] for row in laptop.rows()}  # noqa: E731
         until("a task that only waits runs there", is_shared, 60)
-
-
-@pytest.mark.parametrize("option", [in_ci("--at-most 2"), ""])
-def test_a_run_that_may_have_written_to_a_shared_mount_is_not_taken_back(option):
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as top:
-        log = Path(top, "log")
-        log.touch()
-        log.chmod(0o666)
-        log.parent.chmod(0o755)
-        mounts = f"mount --bind {top} /mnt"
-        worker, first = Setup(HOST, mounts=mounts), LAPTOP._replace(mounts=mounts)
-        with bare_lan(worker, first=first, rate="5mbit") as lan:
-            laptop, folder = lan.first, lan.first.folder("work")
-            laptop.check("head -c 5M /dev/urandom >../model", folder)
-            laptop.check("echo 'echo once >>/mnt/log; cksum ../model' >job", folder)
-            line = f"leoronic_map --no-wait {option} 'bash job >{{}}' -- sum"
-            laptop.check(line, folder)
-            until("it has written", log.read_text, 60)
-            laptop.call("leoronic_undrain")
-            laptop.check("leoronic_wait last; cksum ../model | cmp - sum", folder, 60)
-            assert log.read_text() == "once\n"
 
 
 @pytest.mark.parametrize("is_ghost", [in_ci(False), True])

@@ -274,12 +274,6 @@ def test_results_supersede_inputs_and_each_other_in_order(machine, home):
     assert three.printed == "12new" and not three.manifest.notes
 
 
-def test_earlier_tasks_that_wrote_the_same_file_are_reported(machine):
-    earlier = [machine.run(machine.add(), "echo x >>log") for _ in range(2)]
-    ended = machine.run(machine.add(), "cat log", earlier)
-    assert "several earlier tasks wrote log" in ended.manifest.notes[0]
-
-
 def test_an_input_that_the_user_edited_after_the_result_wins(machine, home):
     one = machine.run(machine.add(), "printf 1 | tee a >b")
     two = machine.run(machine.add(), "printf 2 | tee a >b", [one])

@@ -33,7 +33,7 @@ from records.ways import Way
 from tests.support.clusters.distant_worker import distant_cluster
 from tests.support.clusters.user_cluster import give_to, user_cluster
 from tests.support.faults.exfat import exfat_disk
-from tests.support.helpers import CHECKOUT, until
+from tests.support.helpers import CHECKOUT, nodes_folder, until
 
 VIEWS = Way.FULL, Way.DIRECTORY, Way.LOCAL
 EVERY_WAY = Way.FULL, Way.LOCAL, Way.DIRECTORY, Way.PLAIN  # that collect results
@@ -60,9 +60,7 @@ class Caller:
         self.top.chmod(0o755)
         self.folder = self.top / "work"
         self.folder.mkdir()
-        own = None if os.geteuid() else "/run"  # A view has the node's /run.
-        self.shared = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=own)))
-        self.shared.chmod(0o777)
+        self.shared = stack.enter_context(nodes_folder())
         self._expected = {way}
         self.pids = [node.pid for node in cluster.nodes]
 
@@ -97,9 +95,20 @@ class Caller:
         assert code == 0, f"{script}\n{err}"
         return out
 
+    def common_folder(self):
+        """Return a folder for data, which all machines have at one path."""
+        folder = Path(self._stack.enter_context(tempfile.TemporaryDirectory()))
+        folder.chmod(0o777)
+        return folder
+
     def exfat_folder(self):
         """Return the top of an empty exFAT disk of the user's."""
         return self._stack.enter_context(exfat_disk(self.top / "disk", self.uid))
+
+    def allow_home(self):
+        """Let the user's machine take tasks too, and accept whichever ways they use."""
+        self.node.sh("leoronic_undrain")
+        self._expected = None
 
     def expect_ways(self, *ways):
         """Expect exactly these ways in `ways_used` at the end; none if no task runs."""
@@ -123,7 +132,7 @@ class Caller:
 
     def check_ways(self):
         """Fail unless the tasks ran as expected. This follows each test that passes."""
-        assert self.ways_used() == self._expected
+        assert self._expected is None or self.ways_used() == self._expected
 
     def reset(self):
         """Leave the cluster as the next test needs it."""

@@ -79,7 +79,7 @@ def machine_for(node, user, anns_home, program):
 
 @contextmanager
 def _home_directory():
-    """Yield a new folder in /home, since /tmp is each node's own in a view."""
+    """Yield a new folder in /home, which the worker's machine lacks."""
     with ExitStack() as stack:
         path = tempfile.mkdtemp(prefix="leoronic test ", dir="/home")
         stack.callback(shutil.rmtree, path)

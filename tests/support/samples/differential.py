@@ -181,7 +181,7 @@ def results_in(folder):
         HELPER,
         True,
         f"mkdir -p {folder}; rm -rf {folder}/*; echo 9 >{folder}/rate\n"
-        f'for f in *.txt; do echo "$f" | tee "{folder}/$f.r" >"{folder}/$f.old"; done',
+        f'for f in *.txt; do echo "$f" | tee {folder}/"$f.r" >{folder}/"$f.old"; done',
         f"sort -o {folder}/log {folder}/log; cp -r {folder} copied",
     )
 
@@ -227,7 +227,7 @@ CHANGES = {
         then="cat /var/tmp/*.txt; rm /var/tmp/*.txt",
     ),
     "an installation": changing(
-        "cp {} ~/tools/bin/", DIRECT, True, then="mv ~/tools/bin/*.txt data/"
+        "cp {} ~/tools/bin/", DIRECT, False, then="mv ~/tools/bin/*.txt data/"
     ),
 }
 ROWS.update(CHANGES)
@@ -282,9 +282,10 @@ def _outcome(machine, row, script, meanwhile=None):
     code, out, err = machine.sh(script, 120, cwd=top / "work")
     if meanwhile is not None:
         meanwhile()
-        code, _, err = machine.sh("leoronic_wait case", 120, cwd=top / "work")
+        script = "leoronic_wait case && leoronic_get_output case"
+        code, out, err = machine.sh(script, 120, cwd=top / "work")
     if row.then:
-        out += machine.check(row.then, top / "work").encode()
+        out += b"".join(machine.sh(row.then, cwd=top / "work")[1:])
     return (code, out, tree(top)), err.decode(errors="replace")
 
 

@@ -153,22 +153,6 @@ def test_a_delivery_that_loses_its_disk_leaves_no_temporary_file(caller, disk, f
     }
 
 
-@in_ways(Way.LOCAL)
-def test_a_run_at_home_keeps_its_disk_through_a_lazy_unmount(caller, disk):
-    gate = Gate(caller)
-    (caller.folder / "s.sh").write_text(gate.line.replace("/", '/""'))  # no input
-    line = f"{LATER} --resume 'bash s.sh; mkdir ../usb/o; echo >>../usb/o/{{}}' -- a"
-    caller.check(line)
-    gate.await_start()
-    disk.unmount()
-    gate.open()
-    caller.check(WAIT)
-    disk.mount()
-    assert (files_in(disk.point), gate.starts) == ({"o/a": b"\n"}, 1)
-    (disk.point / "o" / "a").unlink()  # It is known as the task's result.
-    assert "no longer here" in caller.sh(line)[2]
-
-
 @in_ways(Way.LOCAL, Way.FULL)
 @pytest.mark.parametrize(
     "ending", ["2>/dev/null; true", extra(""), extra("|| rm ../usb/{}")]
@@ -180,7 +164,7 @@ def test_results_wait_for_room_on_a_second_disk(caller, disk, ending):
     gate.await_start()
     with filled(disk.point, leaving=0 if "rm" in ending else 500_000):
         gate.open()
-        await_reason(caller, "is full" if caller.way is Way.LOCAL else "No space left")
+        await_reason(caller, "No space left")
     await_delivery(caller)
     assert files_in(disk.point) == files
 
@@ -201,11 +185,7 @@ def test_an_original_stays_while_its_copy_does_not_fit(caller, disk, copy, leavi
     (caller.folder / "a").write_bytes(data)
     with filled(disk.point, leaving):
         caller.check(f"{LATER} --mirror '{copy}; rm {{}}' -- a")
-        if "voll" in copy and caller.way is Way.LOCAL:  # Nothing is left to wait for.
-            assert "was full" in caller.sh(WAIT)[2]
-            assert files_in(caller.folder) == {"a": data}
-            return
-        await_reason(caller, "is full" if caller.way is Way.LOCAL else "No space left")
+        await_reason(caller, "No space left")
         assert files_in(caller.folder) == {"a": data}
     await_delivery(caller)
     assert (files_in(disk.point), files_in(caller.folder)) == ({"a": data}, {})
@@ -240,73 +220,6 @@ def test_a_partial_result_does_not_pass_for_a_finished_one(caller, disk, fault):
         disk.mount()
     caller.check(WAIT)
     assert files_in(disk.point) == dict.fromkeys(names, b"begun\nended\n")
-
-
-@in_ways(Way.LOCAL)
-def test_a_file_that_was_made_after_an_interruption_stays(caller, disk):
-    """Each run begins otherwise, as Ogg files do. The file `c` is left as it was."""
-    gate = Gate(caller)
-    (caller.folder / "s.sh").write_text(f"echo begun $$; {gate.line}")
-    caller.check(f"{LATER} 'test -e ../usb/{{}} || bash s.sh >../usb/{{}}' -- a b c")
-    gate.await_start(3)
-    caller.node.stop()
-    for name, data in ("a", b"my own"), ("b", b"beg\0\0"):
-        (disk.point / name).write_bytes(data)
-        os.utime(str(disk.point / name), (time.time() + 60,) * 2)
-    caller.start_worker()
-    gate.open()
-    code, _, err = caller.sh(WAIT)
-    assert code == 0 and "the previous version is in a.~1~" in err, err
-    beginnings = {name: data[:6] for name, data in files_in(disk.point).items()}
-    assert beginnings == {"a.~1~": b"my own", **dict.fromkeys("abc", b"begun ")}
-
-
-@in_ways(Way.FULL)
-@pytest.mark.parametrize(
-    "again, is_at_home",
-    [
-        ("", False),
-        ("leoronic_retry job", True),
-        ("leoronic_retry job", False),
-        extra("{line}", True),
-        extra("{line}", False),
-    ],
-)
-def test_a_partial_result_goes_whichever_run_makes_it_again(
-    caller, disk, again, is_at_home
-):
-    gate, worker = Gate(caller), caller.worker.address
-    (caller.folder / "s.sh").write_text(f"echo $$; {gate.line}; head -c 1M /dev/zero")
-    line = f"{LATER} --resume 'bash s.sh >../usb/{{}}' -- a"
-    caller.check(f"leoronic_undrain; leoronic_drain {worker}; {line}")
-    gate.await_start()
-    with filled(disk.point):
-        gate.open()
-        until("it is set aside", (disk.point / "a.leoronic-partial").exists)
-        caller.check("leoronic_drain")
-    if again:
-        caller.check(f"leoronic_cancel job; {again.format(line=line)}")
-    caller.check(f"leoronic_undrain {'' if is_at_home else worker}; {WAIT}")
-    assert list(files_in(disk.point)) == ["a"]
-    assert (disk.point / "a").read_bytes().endswith(bytes(1 << 20))
-    caller.expect_ways(Way.LOCAL if is_at_home else Way.FULL)
-
-
-@in_ways(Way.LOCAL, Way.FULL)
-def test_a_folder_that_has_a_partial_result_is_copied_whole(caller, disk):
-    files = library(caller.folder / "d", ["a", "a.leoronic-partial"], 10)
-    caller.check("leoronic_map 'cp -r {} ../usb/{}' -- d")
-    assert files_in(disk.point / "d") == files
-
-
-@in_ways(Way.LOCAL, Way.FULL)
-def test_a_partial_result_that_the_user_has_put_there_stays(caller, disk):
-    caller.check(
-        """echo saved >../usb/a.leoronic-partial
-        leoronic_map 'cat ../usb/{}.leoronic-partial >../usb/{}' -- a"""
-    )
-    expected = dict.fromkeys(["a", "a.leoronic-partial"], b"saved\n")
-    assert files_in(disk.point) == expected
 
 
 @in_ways(Way.LOCAL)

@@ -63,7 +63,7 @@ def test_results_that_differ_only_in_case_are_all_kept(tmp_path):
         ("\u00c9.jpg", "--mirror mv \u00c9.jpg \u00e9.jpg", "\u00e9.jpg"),
         ("Trip/a", "--mirror 'for d in T*; do mv $d ${d,}; done'", "trip/a"),
         ("B.JPG", "--mirror 'for f in *G; do mv $f ${f,,}; done'", "b.jpg"),
-        ("A", "mv A a", "A"),
+        ("A", "--no-remove mv A a", "A"),
     ],
 )
 def test_a_change_of_case_leaves_one_file_in_every_way(caller, name, words, expected):
@@ -84,7 +84,8 @@ def test_no_spelling_destroys_another_in_any_way(caller, line, texts, message):
     disk = caller.exfat_folder()
     write(disk, x="1")
     code, _, err = caller.sh(f"leoronic_run --mirror '{line}'", disk)
-    assert (code, sorted(tree(disk).values())) == (0, [*texts]) and message in err, err
+    assert sorted(tree(disk).values()) == [*texts] and message in err, err
+    assert code == bool(message)
 
 
 def test_a_folder_that_is_named_in_two_spellings_stays_with_a_message(caller):

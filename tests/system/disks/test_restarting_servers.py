@@ -17,7 +17,8 @@ from tests.support.faults.smb_stand_in import smb_share
 from tests.support.helpers import until
 
 pytestmark = in_ways(Way.LOCAL)
-ADD = "leoronic_add --name job 'bash s.sh >../nas/out'"
+# With its machine's programs and paths, it writes there itself.
+ADD = "leoronic_add --programs node --name job 'bash s.sh >../nas/out'"
 
 
 @pytest.fixture
@@ -65,7 +66,7 @@ def test_a_failure_does_not_count_while_its_disk_has_yet_to_answer(caller):
     gate = Gate(caller)
     with disk_of_kind("sshfs", caller.top / "nas", caller.uid) as disk:
         write_script(caller, f"{gate.line}; [ $(wc -l <{caller.shared}/began) = 2 ]")
-        caller.check("leoronic_add --name job 'bash s.sh && echo >../nas/out'")
+        caller.check(ADD.replace(">", "&& echo >"))
         gate.await_start()
         disk.signal_server(signal.SIGSTOP)
         gate.open()

@@ -76,7 +76,7 @@ def test_with_private_mounts_the_views_let_go_of_an_unmounted_disk(caller):
     caller.worker.stop()  # Its next view is made after the mount.
     caller.start_worker()
     as_root_on(caller.node, "mount --make-private -t tmpfs stick /mnt")
-    count = "leoronic_run 'grep -c stick /proc/self/mountinfo'"
+    count = "leoronic_run --programs node 'grep -c stick /proc/self/mountinfo'"
     assert caller.check(count) == "1\n"
     as_root_on(caller.node, "umount /mnt")
     assert caller.sh(count)[1] == "0\n"

@@ -80,7 +80,7 @@ def test_a_result_within_the_bound_outlasts_its_file(caller):
 def test_a_result_beyond_the_bound_is_moved_unless_a_new_file_would_differ(
     caller, has_own_group
 ):
-    gate, folder = Gate(caller), caller.shared / "on the node's disk"
+    gate, folder = Gate(caller), caller.common_folder() / "on the node's disk"
     group = caller.uid + has_own_group
     folder.mkdir()
     os.chown(folder, caller.uid, group)

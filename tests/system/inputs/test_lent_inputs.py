@@ -11,6 +11,7 @@ from node.contents.hashing import digest_of
 from node.view.worker.lending import DIRECT_BYTES_MIN, LENT_BYTES_MIN, has_data_layers
 from records.ways import Way
 from tests.support.clusters.every_way import VIEWS, in_ways
+from tests.support.clusters.large_data import Gate
 from tests.support.helpers import children_of, until
 
 pytestmark = pytest.mark.slow
@@ -78,11 +79,14 @@ def test_only_an_input_that_is_written_gets_a_copy(caller, work):
     size = (work / "big").stat().st_size + 1
     for name in ("big", "part/big"):
         os.truncate(str(work / name), size)
-    find = f"find '{caller.worker.directory}' -path '*/upper/*' -size {size}c"
-    (work / "count").write_text(find)
-    line = "cat big part/big | wc -c; sh count | wc -l; exec 3<>big; sh count | wc -l"
-    code, out, err = caller.sh(f"leoronic_run '{line}'", work)
-    assert (code, out.split()) == (0, [str(2 * size), "0", "1"]), err
+    gate = Gate(caller)
+    line = f"cat big part/big | wc -c; exec 3<>big; {gate.line}"
+    caller.check(f"leoronic_add --name job '{line}'", work)
+    gate.await_start()
+    files = caller.worker.directory.glob(".*/upper/**/big")
+    assert [p.parent.name for p in files if p.stat().st_size == size] == ["upper"]
+    gate.open()
+    assert caller.check("leoronic_wait job; leoronic_get_output job") == f"{2 * size}\n"
 
 
 @in_ways(*VIEWS)

@@ -30,9 +30,9 @@ def test_a_move_with_mirror_is_a_rename(caller, option):
 
 @in_ways(Way.FULL, Way.PLAIN)
 @pytest.mark.parametrize("verb", ["mv", "cp"])
-def test_without_mirror_it_is_copied_at_home(caller, verb):
+def test_with_no_remove_it_is_copied_at_home(caller, verb):
     files = library(caller.folder, "ab")
-    caller.check(f"{MAP} '{verb} {{}} done/' -- a b")
+    caller.check(f"{MAP} --no-remove '{verb} {{}} done/' -- a b")
     assert files_in(caller.folder) == {**files, **in_done(files)}
     assert (caller.folder / "a").stat().st_nlink == 1
     assert not set(files.values()) & set(stored(caller.node))

@@ -531,12 +531,12 @@ def test_a_task_that_fills_the_memory_fails_and_its_node_survives_d15(small_mach
 
 
 @pytest.mark.slow
-def test_a_task_of_a_map_that_fills_the_memory_is_repeated(small_machine):
+def test_a_task_of_a_map_that_fills_the_memory_is_repeated(small_machine, gates):
     env = {"LEORONIC_MEMORY": "", "LEORONIC_CORES": "2", "LEORONIC_VIEW": "off"}
     # The first run of task 1 grows until the kernel kills it.
     line = 'echo start {}; mkdir "$MARK{}" && tail /dev/zero || [ $? = 1 ] || exit 137'
     with Member("127.0.0.61", prefix=small_machine, env=env) as node:
-        options = "--name", "big", "--env", f"MARK={node.top}/mark"
+        options = "--name", "big", "--env", f"MARK={gates}/mark"
         out = node.call("leoronic_map", *options, line + "; echo end {}", "--", "1")
         assert out == "start 1\nend 1\n"
         assert "it ran out of memory" in node.call("leoronic_why", "big")

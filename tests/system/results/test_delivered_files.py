@@ -1,7 +1,6 @@
 """What results may do at home, on real nodes of ordinary users and in every way."""
 
 import os
-import re
 import subprocess
 import tarfile
 
@@ -107,14 +106,14 @@ def test_a_folder_is_not_dropped_for_being_named_like_a_cache(caller):
 
 @in_ways(Way.FULL)
 @pytest.mark.parametrize("from_ghost", [False, True])
-def test_a_hidden_name_in_home_arrives_only_if_the_line_names_it(caller, from_ghost):
+def test_a_hidden_name_in_home_arrives_unless_it_is_a_cache(caller, from_ghost):
     name = caller.top.name
     write(caller.folder, script="cd; mkdir -p .cache; echo | tee .cache/c .other")
     line = f"leoronic_run 'sh script; seq 100000 >~/.{name}'"
     code, _, err = caller.sh(line, from_ghost=from_ghost)
-    assert code == 0 and "what it wrote to ~/.other was dropped" in err
+    assert code == 0 and (caller.home / ".other").exists(), err
     assert (caller.home / f".{name}").read_text().endswith("\n100000\n")
-    assert not {".other", ".cache/c"}.intersection(tree(caller.home))
+    assert ".cache/c" not in tree(caller.home)
 
 
 @in_ways(Way.FULL)
@@ -161,11 +160,12 @@ def test_hard_links_and_attributes_end_up_as_after_a_local_command(caller):
 def test_a_file_that_a_view_supplies_changes_its_links_only_with_proof(caller):
     old = "x" * (2 << 20)
     write(caller.folder, a=old, b=old, c=old, d=old + "d")
-    code, _, err = caller.sh("""set -e; cp -al . ../backup
-        leoronic_run 'printf 2 >>a'; leoronic_run sed -i s/$/3/ b
-        leoronic_run mv d c""")
-    assert code == 0 and re.findall("hard links of (.*) keep", err) == ["c"]
-    for top, ends in (caller.folder, "23dd"), (caller.top / "backup", "2xxd"):
+    caller.check("""cp -al . ../backup
+        leoronic_run 'printf 2 >>a'; leoronic_run sed -i s/$/3/ b""")
+    assert caller.ways_used() == {caller.way}
+    caller.allow_home()
+    caller.check("leoronic_run mv d c")
+    for top, ends in (caller.folder, "23d"), (caller.top / "backup", "2xxd"):
         assert "".join(text[-1] for _, text in sorted(tree(top).items())) == ends
 
 
@@ -214,13 +214,13 @@ def pause(caller):
     return f"d={caller.shared}; touch $d/there; until [ -e $d/go ]; do sleep 0.05; done"
 
 
-def test_a_script_needs_mirror_to_replace_a_repository(repository):
+def test_a_script_replaces_a_repository_unless_files_are_to_be_kept(repository):
     commit = "git -c user.name=A -c user.email=a@b commit -qm new"
     script = f"rm -rf .git; git init -q; git add a; {commit}"
     write(repository.folder, anew=script, pack="git commit -qam two; git gc -q")
     _, out, err = repository.sh("""echo 2 >a
-        for words in 'sh pack' 'sh anew' '--mirror sh anew'; do
+        for words in 'sh pack' '--no-remove sh anew' 'sh anew'; do
             leoronic_run $words; echo $? $(git log --format=%s)
         done""")
     assert out.splitlines() == ["0 two one", "1 two one", "0 new"], err
-    assert "which needs --mirror" in err
+    assert "may not remove files" in err

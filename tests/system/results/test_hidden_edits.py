@@ -89,7 +89,9 @@ def test_a_later_job_has_the_edit_of_a_file_outside_the_directory(caller, on_dis
 
 
 @namings
-@pytest.mark.parametrize("action", ["echo tag >>%s", "mv %s b"], ids=["append", "move"])
+@pytest.mark.parametrize(
+    "action", ["echo tag | cat %s - >t; mv t a", "mv %s b"], ids=["rewrite", "move"]
+)
 @pytest.mark.parametrize("kind", ["local", "exFAT", "sshfs"])
 def test_an_edit_during_the_task_is_kept(caller, on_disk, kind, action, name, value):
     (disk, data), gate = on_disk(kind), Gate(caller)

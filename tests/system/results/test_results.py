@@ -103,7 +103,7 @@ def test_an_output_that_lost_its_middle_is_never_a_success(tmp_path, home, small
     with node:
         for line in (f"leoronic_run '{loud}'", f"leoronic_map '{loud}; : {{}}' -- a"):
             code, _, err = user(line + " >/dev/null")
-            assert code == 1 and "filled the node's disk" in err, err
+            assert code == 1 and "run out of room" in err, err
         task = node.add(loud)
         assert node.wait(task) == 0
         for flags in ("", "--follow"):

@@ -25,7 +25,9 @@ def test_files_outside_the_directory_arrive_only_where_the_job_could_write(calle
     gate, false_home = caller.shared / "gate", f"'.leoronic_outside{caller.home}'"
     pause = f"echo >{gate}$1; while test -e {gate}$1; do :; done"
     write(caller.home, **{".bashrc": "mine"})
-    forge = f"mkdir -p {false_home}; echo >{false_home}/.bashrc"
+    forge = (
+        f"mkdir -p {false_home}/.leoronic_update; echo >{false_home}/.leoronic_update/x"
+    )
     write(caller.folder, good=f"echo 1 >../r; {pause}", bad=f"{forge}; {pause}")
     caller.check("leoronic_drain")
     until("it is drained", lambda: caller.worker.ready() == [caller.worker.address])

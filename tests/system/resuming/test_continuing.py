@@ -79,9 +79,7 @@ def test_a_failed_task_does_not_run_on_its_partial_result(caller, size):
     resume = "leoronic_map --resume bash convert.sh -- a.bin\n"
     caller.check(f"{SETUP}echo false >>convert.sh; truncate -s {size} a.bin")
     assert caller.sh(resume)[0] == 1
-    code, _, err = caller.sh("sed -i /false/d convert.sh; " + resume)
-    assert code == 1 and "Restore it from a.bin.~1~" in err, err
-    out = caller.check(f"cat a.bin; mv a.bin.~1~ a.bin; {resume}cat a.bin")
+    out = caller.check(f"cat a.bin.1; sed -i /false/d convert.sh; {resume}cat a.bin")
     assert out.replace("\0", "") == "x\n" * 2
 
 

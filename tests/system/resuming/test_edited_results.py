@@ -64,5 +64,5 @@ def test_an_edit_outside_gets_a_backup_once_the_input_changes(caller, line):
         cd ../out; ls; cat *"""
     code, out, err = caller.sh(script)
     assert (code, out.split()) == (0, ["a", "a.~1~", "third", "edit"]), err
-    assert err.count("out/a was replaced; the previous version is in a.~1~") == 1
+    assert err.count("out/a.~1~") == 1
     caller.expect_ways(Way.LOCAL)

@@ -47,18 +47,19 @@ def test_a_changed_input_makes_its_value_run_again(caller, case):
 
 
 def test_a_change_in_a_folder_that_all_machines_share_is_noticed(caller):
+    common = caller.common_folder()
     for name in "12":
-        (caller.shared / name).write_text(name)
-    resume = f"leoronic_map --resume cat -- {caller.shared}/[12]"
+        (common / name).write_text(name)
+    resume = f"leoronic_map --resume cat -- {common}/[12]"
     assert caller.check(f"{resume}; {resume}") == "12"
-    (caller.shared / "2").write_text("new")
+    (common / "2").write_text("new")
     code, out, err = caller.sh(resume)
     assert (code, out) == (0, "new") and "/2 changed" in err, err
 
 
 def test_old_files_that_arrive_in_a_moved_folder_are_noticed(caller):
     resume = 'leoronic_map --resume "cat $S/in/*/f; : {}" -- 1\n'
-    script = f"S={caller.shared}; mkdir -p $S/in/a $S/b\n"
+    script = f"S={caller.common_folder()}; mkdir -p $S/in/a $S/b\n"
     script += "echo a >$S/in/a/f; echo b >$S/b/f\n"
     script += resume * 2 + "mv $S/b $S/in\n" + resume * 2
     assert caller.check(script).split() == ["a", "a", "b"]
@@ -135,7 +136,8 @@ def test_the_clock_of_a_worker_decides_nothing(caller, skew_s):
     caller.worker.start()
     line = "cat $S/in/*; echo x | tee -a $S/log >/dev/null; : {}"
     resume = f'leoronic_map --resume "{line}" -- 1\n'
-    script = f"S={caller.shared}; umask 0; mkdir $S/in; touch $S/log; echo a >$S/in/1\n"
+    script = f"S={caller.common_folder()}; umask 0\n"
+    script += "mkdir $S/in; touch $S/log; echo a >$S/in/1\n"
     for change in "echo b >$S/in/2", "rm $S/in/1":
         script += f"{resume * 2}{change}\n"
     assert caller.check(script + resume).split() == ["a", "a", "b", "b"]

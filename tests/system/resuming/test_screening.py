@@ -134,7 +134,7 @@ def test_the_same_line_attaches_to_unfinished_tasks_and_adds_new_rows(caller):
 
 @plain
 def test_a_file_that_all_tasks_write_is_no_change_even_if_the_user_edits_it(caller):
-    line = resume("'echo {} >last; cat {}'").replace("in/?", "in/*")
+    line = resume("'echo {} >>last; cat {}'").replace("in/?", "in/*")
     caller.check(f"{FILES} for n in {{10..30}}; do echo $n >in/$n; done; {line}")
     code, out, err = caller.sh(line)
     assert (code, out) == (0, "") and "skipping 30 values" in err, err

@@ -115,7 +115,7 @@ def test_their_newest_versions_and_rclone_do_too(caller):
 
 @pytest.mark.parametrize("script", [TIMER, CHILDREN], ids=["timer", "children"])
 def test_a_copy_whose_call_may_have_failed_does_not_count(caller, script):
-    copy_only = f'[ -z "$TMPDIR" ] || {script}'
+    copy_only = f'[ "$TMPDIR" = /.leoronic/tmp ] || {script}'
     with closed_gate(caller):
         task = add_all(caller, {"job": "hold; " + copy_only})["job"]
         start_copies(caller, 1)

@@ -52,7 +52,7 @@ EFFECTS = {
     "serve": (f"hold; {SERVE} Listen 1", "it opens a socket for others"),
     "offer": (f'hold; {OFFER} "$S/offered"', "it opens a socket for others"),
     "pidfd": (f'hold; {BY_PIDFD} "/proc/$OTHER"', ""),
-    "left": ('hold; echo left >>"${TMPDIR:-$S}/log"', "it leaves log in TMPDIR"),
+    "left": ('hold; echo left >>"$TMPDIR/log"', "it leaves log in TMPDIR"),
 }
 HARMLESS = {
     "temporary": "t=$(mktemp -d); seq 9 | sort -r >$t/a; mv $t/a OUT; rm -r $t",
@@ -152,9 +152,7 @@ def test_each_effect_happens_once_even_if_the_task_hides_errors(caller):
         caller.check("leoronic_wait " + " ".join(ids) + "; leoronic_wait child")
         assert (connections(web), connections(local)) == (0, 0)
         assert (fifo.read(99), counter.communicate()[0]) == (b"2\n3\n", b"11")
-    assert (
-        sorted((shared / "log").read_text().split()) == "append left link trap".split()
-    )
+    assert sorted((shared / "log").read_text().split()) == "append link trap".split()
     assert (caller.home / "log").read_text() == "home\n"
     assert not (shared / "lock").exists()
     rows = caller.node.rows()
@@ -186,7 +184,7 @@ def test_the_loser_runs_no_handler_and_the_output_is_the_winners(caller):
         echo $RANDOM $(date +%%N) | tee out; echo $TMPDIR >tmpdir; mktemp >&2
     """
     # A run that has mostly waited for files would be taken back instead.
-    work = '[ "$TMPDIR" ] || sleep $(($(date +%s) - $1 + 2))'
+    work = '[ "$TMPDIR" != /.leoronic/tmp ] || sleep $(($(date +%s) - $1 + 2))'
     write(caller, "job", work + script % caller.worker.address)
     with closed_gate(caller):
         code, out, err = caller.sh(
@@ -202,7 +200,8 @@ def test_the_loser_runs_no_handler_and_the_output_is_the_winners(caller):
 
 
 def test_a_copy_is_shown_until_output_of_the_original_goes_to_a_pipe(caller):
-    script = 'echo $RANDOM $(date +%N) | tee out; hold; [ -z "$TMPDIR" ] || sleep 999'
+    script = "echo $RANDOM $(date +%N) | tee out; hold; "
+    script += '[ "$TMPDIR" = /.leoronic/tmp ] || sleep 999'
     with closed_gate(caller):
         task = add_all(caller, {"job": script})["job"]
         start_copies(caller, 1)

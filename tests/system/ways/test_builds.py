@@ -173,7 +173,7 @@ def test_caches_make_no_conflicts_and_scratch_files_get_advice(caller):
     line = "mkdir -p .pytest_cache/v; echo {} | tee .pytest_cache/v/nodeids >tmp.dat"
     code, out, err = caller.sh(f"leoronic_map '{line}' -- 1 2; ls .pytest_cache/v")
     assert (code, out) == (0, "nodeids\n") and "nodeids" not in err
-    assert "tmp.dat" in err and "--results" in err
+    assert "tmp.dat" in err and "$TMPDIR" in err
 
 
 @in_ways(Way.LOCAL)

@@ -195,10 +195,10 @@ def test_a_value_does_not_run_on_the_partial_result_of_its_failed_task(node):
 # --- what a copy at home would get wrong ----------------------------------------------
 
 
-def test_a_copy_that_has_written_outside_is_not_repeated_for_its_path(node):
+def test_a_copy_that_may_write_outside_runs_directly_and_only_once(node):
     log = shlex.quote(str(node.top / "log"))
     code, _, err = sh(node, f'leoronic_run "echo once >>{log}; pwd"')
-    assert code == 1 and "after it had written to" in err
+    assert code == 0, err
     assert (node.top / "log").read_text() == "once\n"
 
 

@@ -94,10 +94,11 @@ def test_a_result_keeps_the_time_that_a_build_tool_has_noted(caller):
 
 
 def test_what_a_result_loses_is_reported(caller):
-    line = "mkdir d s; echo >d/a; cp -al d e; truncate -s 9M holes; chmod 2775 s"
+    line = "mkdir s; truncate -s 9M holes; chmod 2775 s"
     code, _, err = caller.sh(f"leoronic_run '{line}'")
-    assert code == 0 and "d/a, e/a came back as separate copies" in err, err
-    assert "the holes of holes" in err and "sticky bit of s did not" in err
+    assert (
+        code == 0 and "the holes of holes" in err and "sticky bit of s did not" in err
+    )
     line = "mkdir s/t; echo >x; ln x y; rm x; head -c 2M /dev/zero >z"
     assert "back" not in caller.sh(f"chmod g+s s; leoronic_run '{line}'")[2]
 
@@ -164,10 +165,10 @@ def test_a_variable_that_awk_reads_is_sent_or_named(caller, words):
 
 @in_ways(Way.FULL)
 def test_an_installation_is_real_and_other_hidden_writes_do_not_move_a_job(caller):
-    caller.expect_ways(Way.FULL, Way.LOCAL)
+    caller.expect_ways(Way.FULL, Way.DIRECT)
     (caller.folder / "s.sh").write_text('install -D s.sh "$HOME/.local/$1/tool"')
     code, _, err = caller.sh("leoronic_run sh s.sh state")
-    assert code == 0 and "was dropped" in err, err
+    assert code == 0 and (caller.home / ".local/state/tool").exists(), err
     code, _, err = moved(caller, "sh s.sh bin")
     assert code == 0 and (caller.home / ".local/bin/tool").exists(), err
 

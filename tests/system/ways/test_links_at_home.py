@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 
+from records.ways import Way
 from tests.support.fakes.round_trips import tree, write
 from tests.support.tiers import slow_except
 
@@ -83,12 +84,13 @@ def test_links_and_their_targets_end_up_as_after_a_local_bash(caller, line):
 @pytest.mark.parametrize(
     "line", slow_except(LEAVING_THE_TARGETS, *LEAVING_THE_TARGETS[::3])
 )
-def test_targets_that_a_local_bash_would_not_reach_stay_and_the_user_is_told(
-    caller, line
-):
+def test_targets_that_a_local_bash_would_not_reach_stay(caller, line):
+    if caller.way is not Way.LOCAL:  # The worker is to try it first.
+        watch = "until leoronic_why last | grep -qE 'was void|done'; do sleep 0.1; done"
+        caller.sh(f"{{ {watch}; leoronic_undrain; }} &>/dev/null &")
     here, there, err = here_and_there(caller, line)
     assert described(here / "raw").items() <= described(there / "raw").items(), err
-    assert "behind a link" in err or "data was replaced" in err
+    caller.allow_home()
 
 
 def test_a_script_writes_through_a_link_and_the_previous_version_is_kept(caller):

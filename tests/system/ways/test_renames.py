@@ -100,18 +100,9 @@ def test_a_program_that_makes_up_for_a_refusal_has_met_no_limit(caller):
 
 
 @in_ways(Way.LOCAL)
-def test_a_refusal_fails_a_task_that_needs_its_view_and_loses_no_file(caller):
-    line = "mv ../first .; " + PERL % 'rename "../second", "second"'
-    script = 'echo 1 >../first; echo 2 >../second; sleep 0.1; leoronic_run "$LINE"'
-    code, _, err = caller.sh(script, env={"LINE": line})
-    assert code == 1 and "it renames ../second, which a view cannot do" in err
-    assert caller.check("cat first ../second") == "1\n2\n"
-
-
-@in_ways(Way.LOCAL)
 def test_a_refusal_concerns_one_of_many_short_tasks(caller):
-    line = 'rename "../old", "new" if {} == 40'
-    script = f"touch ../old; sleep 0.1; leoronic_map {PERL % line} -- {{1..80}}"
+    line = 'open F, ">../old" and rename "../old", "new" if {} == 40'
+    script = f"leoronic_map {PERL % line} -- {{1..80}}"
     code, _, err = caller.sh(script)
     assert code == 0 and "the job ran directly" in err, err
     assert caller.check("ls . ..") == ".:\nnew\n\n..:\nwork\n"

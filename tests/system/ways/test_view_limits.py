@@ -50,11 +50,10 @@ def test_a_change_to_another_group_is_left_to_a_direct_run(caller, line):
 
 
 @in_ways(Way.LOCAL)
-def test_it_fails_instead_if_it_has_written_outside(caller):
+def test_what_the_void_run_has_written_outside_does_not_count(caller):
     code, _, err = run(caller, "echo once >>~/log; ln ../conf linked")
-    assert (code, (caller.home / "log").read_text()) == (1, "once\n")
-    assert "after it had written to ~/log" in err
-    assert "To run the line in the real directory, add: --direct" in err
+    assert (code, (caller.home / "log").read_text()) == (0, "once\n"), err
+    caller.expect_ways(Way.DIRECT)
 
 
 @in_ways(Way.FULL, Way.LOCAL)

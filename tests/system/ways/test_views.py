@@ -93,7 +93,7 @@ def test_resume_notices_a_change_in_a_file_that_another_job_has_fetched(caller, 
     "line, reason",
     [
         ("cat $(echo yraid/.. | rev) | wc -c", "which is private"),
-        ("rm ../open", "outside"),
+        ("echo >~/.lesshst; rm ../open", "may have moved"),
     ],
 )
 @in_ways(Way.FULL)
@@ -109,7 +109,7 @@ def test_what_a_view_may_not_do_moves_the_job_to_the_caller(caller, work, line, 
     )
     code, _, err = caller.sh(script, work)
     assert code == 0 and "the job was moved to" in err and reason in err, err
-    assert (work.parent / "open").exists() == (reason != "outside")
+    assert (work.parent / "open").exists() == ("private" in reason)
 
 
 def test_a_task_adds_tasks_that_use_its_view(caller, work):
