@@ -1,8 +1,9 @@
-"""Making an output again that was lost with its machine.
+"""Making an output again that was lost before it was printed.
 
 A large output stays where its task ran until a command copies it. If that machine goes
-first, the run is undone, like one whose results were lost. Only a command that was
-asked to run the task does that; looking at a log never starts one.
+first, or drops it to free its disk, the run is undone, like one whose results were
+lost. Only a command that was asked to run the task does that; looking at a log never
+starts one.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ def current_writer(core: Core, run: Run) -> str:
 
 
 async def has_lost_output(call: Call, record: Record) -> bool:
-    """Return whether a successful task's large stdout has gone with its machine."""
+    """Return whether a successful task's large stdout is on no machine."""
     if record.state is not State.DONE:
         return False
     run = record.runs[record.telling_run() or ""]
@@ -45,11 +46,10 @@ async def has_lost_output(call: Call, record: Record) -> bool:
     if size <= SMALL_BYTES or digest in call.role.store.contents.held:
         return False
     writer = current_writer(call.core, run)
-    if writer == run.worker or call.core.holders(digest):
+    if call.core.holders(digest):
         return False
     if not writer:
         return True
-    # It has restarted, perhaps without a disk.
     answer = await call.role.streams.ask(
         writer, Service.PIECE, ANSWER_S, digest=digest, offset=size - 1
     )

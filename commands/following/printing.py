@@ -68,6 +68,7 @@ PAUSE_PER_ANSWER = 5
 SAME_ERRORS_S = 3.0
 COMPILING_S = 20.0  # how long a compiler's output is held back, unless it ends
 UNKNOWN_SIZE = -1
+REMAKES_MAX = 3  # of an output that a full disk drops each time
 SILENT_S = 20.0  # a node that has fallen silent is known to have left by then (D12)
 RETURN_S = 10.0  # a node that has restarted or lost its link is back within this time
 
@@ -139,7 +140,7 @@ class OutputPrinter:
         self.missing: list[OutputUnavailable] = []  # the streams that were skipped
         self.is_patient = True  # whether to wait for a node that has just left
         self.lost_with = ""  # the worker of a run that was undone while it was read
-        self._is_remade = False
+        self._remakes = 0
         self._call = call
         self._streams = streams
         self.may_remake = streams == BOTH  # Only `run` and `map` print both.
@@ -318,9 +319,9 @@ class OutputPrinter:
                 run = record.runs[self._run_key]
                 if problem.cause.can_return and self._awaits(run.worker, deadline):
                     await call.sleep(POLL_MAX_S)
-                elif self.is_patient and await self._runs_again(record, run):
+                elif self.is_patient and await self._runs_again(record, run, problem):
                     self.lost_with = run.worker
-                    self._is_remade = True
+                    self._remakes += 1
                     break
                 else:
                     self.missing.append(problem)
@@ -338,20 +339,23 @@ class OutputPrinter:
         run = record.runs.get(self._run_key)
         return run is not None and run.phase is Phase.UNDONE
 
-    async def _runs_again(self, record: Record, run: Run) -> bool:
+    async def _runs_again(
+        self, record: Record, run: Run, problem: OutputUnavailable
+    ) -> bool:
         """Have a lost output made again; return whether that is under way."""
         core = self._call.core
         latest = core.queue.records.get(record.key)
         if latest is None or self._is_undone(latest):
             return latest is not None
-        is_lost = run.is_good and run.worker not in core.members.present
-        is_wanted = self.may_remake and is_lost
+        is_dropped = problem.cause is gaps.DROPPED and self._remakes < REMAKES_MAX
+        is_lost = is_dropped or run.worker not in core.members.present
+        is_wanted = self.may_remake and run.is_good and is_lost
         return is_wanted and await lost_outputs.undo(self._call, latest)
 
     def _begin_again(self, record: Record, which: str, kind: str) -> None:
         """Print a stream from its start, since it differs from what was printed."""
         self._progress[which] = _StreamPosition()
-        if kind == "O" and self._is_remade:  # No part of it may appear twice.
+        if kind == "O" and self._remakes:  # No part of it may appear twice.
             self._streams = [each for each in self._streams if each[0] != which]
             self.is_spoiled = True
         elif kind == "O":

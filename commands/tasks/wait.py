@@ -329,7 +329,7 @@ async def _follow_remade(
         known.add(worker)
         run = next(run for run in record.runs.values() if run.worker == worker)
         node = run.detail.get("node", "a machine")
-        call.err(f"{node} is gone with some output, so those tasks run again")
+        call.err(f"some output was lost on {node}, so those tasks run again")
         others = filter(None, map(records.get, reversed(remaining.keys)))
         await lost_outputs.undo_all_of(call, worker, others)
 

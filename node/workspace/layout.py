@@ -171,9 +171,9 @@ class Layout:
             leads_to_named = entry.kind is Kind.DIRECTORY and path in names.parents
             if not (path in wanted or path in self.items or leads_to_named):
                 continue
-            if entry.kind is Kind.FILE:
+            if entry.kind in (Kind.FILE, Kind.REMOVED):
                 before = written.get(path, entry.base)
-                is_same = before == entry.digest and entry.writing is Writing.PLAIN
+                is_same = before == entry.digest and _ignores_old_file(entry)
                 if before != entry.base and not (is_same or is_cache(path)):
                     conflicts.add(path)
                 written[path] = entry.digest
@@ -241,6 +241,12 @@ class Layout:
                     above = manifest.entries.get(parent, implied)
                     self.items[parent] = Item(above, manifest)
         self.items[entry.path] = item
+
+
+def _ignores_old_file(entry: Entry) -> bool:
+    """Return whether a change has the same outcome if it is made twice."""
+    is_new = entry.writing is Writing.PLAIN and not entry.base
+    return is_new or entry.kind is Kind.REMOVED
 
 
 def _without(entries: dict[str, Entry], paths: Iterable[str]) -> dict[str, Entry]:

@@ -1,9 +1,11 @@
 """Output that a command has yet to print is kept, and lost output is reported."""
 
 import json
+import os
 import shlex
 import shutil
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -158,8 +160,41 @@ def test_an_output_that_is_larger_than_the_readers_disk_is_printed():
         assert_prints(cluster.nodes[1].ask("get_output", task), bytes(50 << 20))
 
 
+@pytest.mark.slow
+def test_pieces_run_again_if_their_helpers_disk_fills_up(gates):
+    """The caller has no room to copy such outputs before it prints them."""
+    cluster = Cluster(2, env=CORES)
+    cluster.nodes[:] = [cluster.node(at, SmallDisk, CORES) for at in cluster.addresses]
+    home, helper = cluster.nodes
+    lines = b"".join(b"line %d\n" % n for n in range(1_600_000))
+    hold = f'read n; [ "$n" != "line 0" ] || until [ -e {gates}/go ]; do sleep .1; done'
+    line = f'{hold}; {{ echo "$n"; cat; }} | tr a-z A-Z'
+    words = "map", "--pipepart", "big", "--block", "7M", line
+    with cluster, ThreadPoolExecutor() as pool:
+        (home.directory / "big").write_bytes(lines)
+        home.call("leoronic_drain", home.address)
+        disk = Path(f"/proc/{helper.pid}/root{helper.home}")
+        call = pool.submit(home.ask, *words)
+        try:
+            await_done(home, 2)
+            size = shutil.disk_usage(str(disk)).free - (30 << 20)
+            (disk / "filler").write_bytes(bytes(size))
+            for path in (disk / "files").iterdir():  # Young outputs would stay.
+                os.utime(str(path), (0, 0))
+
+            def has_dropped():
+                home.wait(home.add("true"))
+                return b"it has dropped" in helper.ask("doctor")[1]
+
+            until("the helper has dropped outputs", has_dropped, 6 * PATIENCE_S)
+        finally:
+            (gates / "go").touch()
+        assert_prints(call.result(), lines.upper())
+        assert b"so those tasks run again" in call.result()[2]
+
+
 @pytest.mark.medium
-def test_a_map_names_the_tasks_whose_output_is_gone_and_can_be_repeated():
+def test_a_map_repeats_a_task_whose_output_is_gone():
     with Member(env=CORES) as node:
         with mapping(node, 4, 100_000) as finish:
             await_done(node, 3)
@@ -167,10 +202,8 @@ def test_a_map_names_the_tasks_whose_output_is_gone_and_can_be_repeated():
                 if path.read_bytes() == printed([3], 100_000):
                     path.unlink()
             code, out, err = finish()
-        assert (code, out == printed([1, 2, 4], 100_000)) == (1, True)
-        assert "the output of job[3] (" in err and ") is gone" in err
-        with mapping(node, 4, 100_000) as finish:
-            assert_prints(finish(), printed([1, 2, 3, 4], 100_000))
+        assert (code, out == printed([1, 2, 3, 4], 100_000)) == (0, True), err
+        assert "so those tasks run again" in err
 
 
 # --- without processes ----------------------------------------------------------------
