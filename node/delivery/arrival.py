@@ -62,6 +62,12 @@ class Arrival:
         self.changed_folders: set[str] = set()  # to be synced
         self._creation_limits: dict[str, int] = {}  # by directory
         self.is_cache: Callable[[str], bool] = is_cache  # for a path in the result
+        self.skew_ns: int | None = None  # of a file server's clock against ours
+
+    @property
+    def added_ns(self) -> int:
+        """The time of the task's add, by the destination's clock."""
+        return self.origin.added_ns + (self.skew_ns or 0)
 
     def at(self, path: str) -> str:
         """Return where a path of the result is, with any links on the way."""

@@ -4,7 +4,7 @@
 2. Sync those files, so that a power cut leaves none empty under its real name.
 3. If the result cannot arrive whole and a direct run may replace it, stop here.
 4. Change each repository as a whole, or not at all (repository_change.py).
-5. For each other file, decide (conflicts.py), write the journal, then rename or append
+5. For each other file, decide (choosing.py), write the journal, then rename or append
    (appends.py). A file that is in use or has hard links may be written into instead
    (in_place.py).
 6. Sync the directories, and only then carry out or report the removals (removals.py).
@@ -26,81 +26,44 @@ import stat
 import time
 from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import chain, takewhile
 from typing import Callable, Iterator, Sequence
 
-from leoronic.shared.file_status import is_touched_since, signature
+from leoronic.shared.file_status import is_touched_since
 from leoronic.shared.tree import real_path
 from node.contents import permissions, sqlite_files
 from node.contents.confinement import LINKS_RULE, has_no_exit, stays_inside
 from node.contents.delivery_notes import listed
 from node.contents.disk_presence import may_pass
 from node.contents.filesystem import set_mode, set_time, status_of
-from node.contents.manifest import (
-    Entry,
-    InodeFate,
-    Kind,
-    Manifest,
-    Reach,
-    Writing,
-    is_link_version,
-    local_times,
-)
+from node.contents.manifest import Entry, InodeFate, Kind, Manifest, Reach, local_times
 from node.contents.protected import BOOKKEEPING
-from node.contents.spelling import BACKUP, OTHER, numbered
+from node.contents.spelling import BACKUP, OTHER
 from node.delivery import appends
 from node.delivery.arrival import Arrival
-from node.delivery.conflicts import (
-    FOR_A_DIRECT_RUN,
-    Action,
-    Occupant,
-    Origin,
-    RunIsVoid,
-    decide,
-    is_from_rival,
-    is_own_leftover,
-)
+from node.delivery.choosing import REPLACING, Chooser
+from node.delivery.conflicts import Action, Origin, RunIsVoid
 from node.delivery.destination import (
     DeliverySite,
     has_entry,
     has_log,
     rename_to_free_name,
-    version_as_sent,
 )
 from node.delivery.directories import Directories
 from node.delivery.directory_thread import Steps
-from node.delivery.in_place import (
-    InPlace,
-    clean_up,
-    reaches_hard_links,
-    was_interrupted,
-)
-from node.delivery.journal import REMOVED, Provenance
+from node.delivery.in_place import InPlace, clean_up, reaches_hard_links
+from node.delivery.journal import Provenance
 from node.delivery.removals import Removals
 from node.delivery.repository_change import RepositoryChange, by_repository, set_apart
 from node.delivery.staging import ContentUnavailable, EqualInput, StagedEntry, Staging
 from node.delivery.syncing import sync_all
-from node.delivery.writers import Writer
 from node.disk import discard
 from node.errors import words
-from records.compat import NamedTuple
 from records.ended import RESULT_CHANGED
 
 SKEW_NS = 3 * 10**9  # A file's time that is further off comes from another clock.
-LOOKS_MAX = 3  # how often a file is examined if it changes meanwhile
-REPLACING = (Action.REPLACE, Action.BACK_UP)
-CHANGING = (*REPLACING, Action.REFRESH)
 REFUSED_LINKS = "{} stayed behind: " + LINKS_RULE
 UNLINKED = "the other hard links of {} keep the old contents"
 RESERVED = "later tasks do not see {}: Leoronic uses such names for its own files"
-
-
-class Choice(NamedTuple):
-    """The decision about one staged entry, and what it was based on."""
-
-    action: Action
-    status: os.stat_result | None  # of what has the name now
-    writers: Sequence[Writer] = ()  # of a file that is to be replaced
 
 
 class ResultPlacement:
@@ -125,11 +88,10 @@ class ResultPlacement:
         self.files = arrival.files
         self._directories = Directories(arrival)
         self._removals = Removals(arrival)
+        self._chooser = Chooser(arrival)
         self._moved: list[StagedEntry] = []  # not written, since inputs can be renamed
-        self._choices: dict[str, tuple[object, Choice]] = {}  # see `_check`
         self._times: dict[str, int] = {}
         self._now_ns = time.time_ns()  # by the destination's clock once we have written
-        self._skew_ns: int | None = None  # of a file server's clock against ours
         self._refused_links: list[str] = []
         self._unlinked: list[str] = []  # paths that may wrongly have left their inodes
         self._numbers = {path: n for n, path in enumerate(sorted(manifest.entries))}
@@ -194,7 +156,7 @@ class ResultPlacement:
                 continue
             with self._noting_problems(each.entry):
                 with arrival.site.locked(each.destination):
-                    if self._is_append(each):
+                    if self._chooser.is_append(each):
                         appends.append(arrival, each, staging)
                     else:
                         self._commit(each, staging)
@@ -211,7 +173,7 @@ class ResultPlacement:
         try:
             with suppress(OSError, RecursionError):  # Placing it will report that.
                 for each in staged:
-                    self._check_file(each)
+                    self._chooser.check(each)
                 for entry in entries:
                     if entry.kind is Kind.REMOVED:
                         self._removals.check(entry)
@@ -225,38 +187,12 @@ class ResultPlacement:
                     os.rmdir(folder)
             raise
 
-    def _check_file(self, staged: StagedEntry) -> None:
-        arrival = self._arrival
-        entry = staged.entry
-        if self._is_append(staged):
-            return
-        state = sqlite_files.state(staged.destination)
-        action, status, writers = choice = self._choose(staged)
-        self._choices[entry.path] = state, choice  # Choosing again would hash again.
-        is_database = bool(writers) and sqlite_files.is_database(staged.destination)
-        for writer in () if is_database else writers:  # That takes one transaction.
-            raise arrival.void_for(Action.YIELD_TO_WRITER, entry, writer.who)
-        if action in FOR_A_DIRECT_RUN:
-            raise arrival.void_for(action, entry)
-        if status is None and entry.base and entry.base != entry.version:
-            row = arrival.site.journal.at(staged.destination)
-            if row and row.version == REMOVED and is_from_rival(row, arrival.origin):
-                raise arrival.void_for(Action.YIELD_TO_UPDATE, entry)
-        if action in REPLACING and status is not None and status.st_nlink > 1:
-            if entry.base and entry.digest and entry.inode is InodeFate.UNKNOWN:
-                raise RunIsVoid(f"it changes {arrival.shown(entry.path)}, a hard link")
-
-    @property
-    def _added_ns(self) -> int:
-        """The time of the task's add, by the destination's clock."""
-        return self._arrival.origin.added_ns + (self._skew_ns or 0)
-
     def _local_times(self) -> dict[str, int]:
         origin = self._arrival.origin
         entries = self._arrival.manifest.entries.values()
         # Results of the tasks that it ran after may have been given this machine's
         # time, and they must stay older than this result.
-        if origin.after or self._skew_ns or not self._arrival.overwrite:
+        if origin.after or self._arrival.skew_ns or not self._arrival.overwrite:
             return local_times(entries, lambda: self._now_ns)
         return local_times(entries, lambda: self._now_ns, origin.added_ns)
 
@@ -351,7 +287,7 @@ class ResultPlacement:
         entries = list(change.entries.values())
         with self._noting_problems(Entry(change.root, Kind.DIRECTORY)):
             with arrival.site.locked(real_path(change.full) + "/"):
-                why = change.objection(self._added_ns)
+                why = change.objection(arrival.added_ns)
                 if why:
                     self._withhold(change, why)
                 elif change.is_removal:
@@ -403,7 +339,7 @@ class ResultPlacement:
             arrival.is_whole = False
             return []
         is_behind_link = self._directories.is_behind_link(parent)
-        if self._writes_through(entry, destination):
+        if self._chooser.writes_through(entry, destination):
             is_behind_link = True
             real = real_path(destination)
             if entry.reach is not Reach.UNLIKELY and arrival.may_touch(real):
@@ -412,7 +348,7 @@ class ResultPlacement:
             os.path.dirname(destination), self._numbers[entry.path]
         )
         staged = StagedEntry(entry, temporary, destination, is_behind_link)
-        if self._is_append(staged):
+        if self._chooser.is_append(staged):
             if appends.is_done(arrival, staged):
                 return []
             self._write(entry, temporary, staging)
@@ -447,24 +383,6 @@ class ResultPlacement:
             return True
         return False
 
-    def _is_append(self, staged: StagedEntry) -> bool:
-        """Return whether an entry's addition goes to the end of its destination."""
-        arrival = self._arrival
-        if staged.entry.writing is not Writing.APPEND or not arrival.overwrite:
-            return False
-        full = staged.destination
-        status = status_of(full)
-        if arrival.origin.only_creates or not arrival.may_touch(full):
-            return False
-        if staged.is_behind_link and staged.entry.reach is Reach.UNLIKELY:
-            return False
-        if status is None:
-            return True
-        row = None if staged.entry.base else arrival.site.journal.at(full)
-        if is_own_leftover(row, arrival.origin) and arrival.delivery_at(full, status):
-            return False  # It takes the place of what its failed try has left.
-        return stat.S_ISREG(status.st_mode) and arrival.is_replaceable(full, status)
-
     def _is_move(self, source: EqualInput, staged: StagedEntry) -> bool:
         entry = staged.entry
         full = staged.destination
@@ -488,7 +406,7 @@ class ResultPlacement:
             return False
         status = status_of(destination)
         row = arrival.site.journal.at(destination)
-        is_recent = status is not None and is_touched_since(status, self._added_ns)
+        is_recent = status is not None and is_touched_since(status, arrival.added_ns)
         return is_recent and (row is None or row.time_ns < arrival.origin.added_ns)
 
     def _write(self, entry: Entry, temporary: str, staging: Staging) -> None:
@@ -498,10 +416,10 @@ class ResultPlacement:
             if error.changed and not self._arrival.overwrite:
                 raise OSError(RESULT_CHANGED.format("it")) from None
             raise
-        if self._skew_ns is None:
+        if self._arrival.skew_ns is None:
             self._now_ns = os.lstat(temporary).st_mtime_ns
             skew_ns = self._now_ns - time.time_ns()
-            self._skew_ns = skew_ns if abs(skew_ns) > SKEW_NS else 0
+            self._arrival.skew_ns = skew_ns if abs(skew_ns) > SKEW_NS else 0
 
     def _may_link(self, full: str, target: str) -> bool:
         arrival = self._arrival
@@ -516,95 +434,12 @@ class ResultPlacement:
         except OSError:
             return False
 
-    def _writes_through(self, entry: Entry, full: str) -> bool:
-        """Return whether the task wrote into a file whose name is a link at home."""
-        is_new_file = entry.is_recreated or is_link_version(entry.base)
-        if entry.kind is not Kind.FILE or is_new_file or not self._arrival.overwrite:
-            return False
-        return os.path.islink(full) and os.path.isfile(full)
-
-    # --- deciding ---------------------------------------------------------------------
-
-    def _choose(self, staged: StagedEntry) -> Choice:
-        arrival = self._arrival
-        entry = staged.entry
-        full = staged.destination
-        state, known = self._choices.pop(entry.path, (None, None))
-        if known and known.action in CHANGING and state == sqlite_files.state(full):
-            if arrival.is_trusted and not arrival.placed.find(full):
-                return known
-        status = status_of(full)
-        if status is not None and not arrival.overwrite:
-            others = takewhile(os.path.lexists, numbered(full, OTHER))
-            is_there = any(has_entry(path, entry) for path in chain([full], others))
-            return Choice(Action.SKIP if is_there else Action.KEEP_BOTH, status)
-        if not arrival.may_touch(full):
-            return Choice(Action.CONFINE, status)
-        database = sqlite_files.database_of(full)
-        is_companion = database and sqlite_files.is_database(database)
-        if is_companion and not arrival.placed.find(database):
-            # Another database's log would damage it.
-            return Choice(Action.YIELD, status)
-        for _ in range(LOOKS_MAX):
-            if status is None:
-                return Choice(Action.REPLACE, None)
-            before = sqlite_files.state(full)
-            action = self._decide(staged, status)
-            writers = arrival.writers(full, status) if action in REPLACING else []
-            # Hashing takes time, in which the user may save.
-            if before[0] == signature(status) and sqlite_files.state(full) == before:
-                return Choice(action, status, writers)
-            status = status_of(full)
-        return Choice(Action.YIELD_TO_USER, status)
-
-    def _decide(self, staged: StagedEntry, status: os.stat_result) -> Action:
-        arrival = self._arrival
-        entry = staged.entry
-        full = staged.destination
-        if not arrival.is_replaceable(full, status) or arrival.placed.find(full):
-            return Action.SKIP if has_entry(full, entry) else Action.YIELD
-        if self._writes_through(entry, full):  # `_stage` has declined to follow it.
-            is_barred = not arrival.may_touch(real_path(full))
-            return Action.CONFINE if is_barred else Action.YIELD_AT_LINK
-        if entry.version == entry.base and has_log(full, status):
-            return Action.REFRESH  # The task has only read it, whatever came since.
-        is_base = arrival.site.is_unhashed_base(entry.base, full, status)
-        occupant = self._occupant(staged, status, is_base)
-        if is_base:
-            entry = entry._replace(base=occupant.version)
-        action = decide(entry, occupant, arrival.origin, arrival.is_trusted)
-        if action is Action.YIELD_TO_USER and was_interrupted(staged.temporary):
-            return Action.BACK_UP  # The change is our own, but perhaps not all of it.
-        replaces_link = stat.S_ISLNK(status.st_mode) and entry.kind is Kind.FILE
-        replaces_link |= status.st_nlink > 1 and entry.inode is InodeFate.NEW
-        return Action.REPLACE if action is Action.REFRESH and replaces_link else action
-
-    def _occupant(
-        self, staged: StagedEntry, status: os.stat_result, is_base: bool
-    ) -> Occupant:
-        entry = staged.entry
-        full = staged.destination
-        delivered = self._arrival.site.journal.at(full)
-        sizes = (entry.size, delivered.size if delivered else None)
-        may_match = (
-            bool(entry.base) or status.st_size in sizes or stat.S_ISLNK(status.st_mode)
-        )
-        if is_base and stat.S_ISREG(status.st_mode) and status.st_size not in sizes:
-            version = entry.base  # Its hash could match nothing.
-        else:
-            version = version_as_sent(full, status, entry.base) if may_match else ""
-        is_recent = is_touched_since(status, self._added_ns)
-        occupant = Occupant(version, is_recent, delivered, staged.is_behind_link)
-        if delivered is not None and delivered.version != version:
-            occupant = occupant._replace(delivered=None, edited=delivered)
-        return occupant._replace(is_cache=self._arrival.is_cache(entry.path))
-
     # --- acting -----------------------------------------------------------------------
 
     def _commit(self, staged: StagedEntry, staging: Staging) -> None:
         arrival = self._arrival
         full = staged.destination
-        action, status, writers = self._choose(staged)
+        action, status, writers = self._chooser.choose(staged)
         if action not in (Action.SKIP, Action.REPLACE, Action.REFRESH):
             arrival.disks.try_out()  # A file that could not be read looks like another.
         if action is Action.SKIP:
