@@ -63,7 +63,7 @@ def project():
         ("rm .git/HEAD", "no longer be a repository"),
         ("rm -r .git/objects/*", "no longer be a repository"),
         ("find .git -type f -delete", "no longer be a repository"),
-        ("rm -rf .git/*; git init -q; git add .", "needs --mirror"),
+        ("rm -rf .git/*; git init -q; git add .", "may not remove files"),
     ],
 )
 def test_a_task_that_fails_or_destroys_the_history_changes_nothing(project, line, why):
