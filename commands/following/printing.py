@@ -190,6 +190,9 @@ class OutputPrinter:
             self._hold_back(record, run)
             if now < self.poll_at:
                 return False
+        if self._may_turn_void(record):
+            self.is_caught_up = self.is_complete = False
+            return False
         has_ended = run is None or run.phase not in LIVING
         # Between two runs there is no output, which is not the same as an empty one.
         is_whole = has_ended and run is not None
@@ -237,6 +240,12 @@ class OutputPrinter:
             or (run.is_good and run is not record.runs[record.telling_run() or ""])
         )
         return is_outrun or record.is_excused(run)
+
+    def _may_turn_void(self, record: Record) -> bool:
+        """Return whether output for a program waits for a delivery that may void it."""
+        is_due = record.is_away and not record.undelivered
+        is_held = is_due and self.may_hold_back and self.may_remake
+        return is_held and self._call.core.is_coming(record)
 
     def _hold_back(self, record: Record, run: Run) -> None:
         """Postpone reading a live run that is likely to be replaced, or to fail."""

@@ -195,7 +195,7 @@ def repeats(record: Record, is_plain: bool) -> Iterator[str]:
         node = run.detail.get("node", "")
         if run.phase is Phase.RETURNED and run.evidence.lack:
             yield f"a run on {node} {was_void}: that machine lacks {run.evidence.lack}"
-        elif run.phase is Phase.RETURNED and run.evidence.void:
+        elif run.phase in (Phase.RETURNED, Phase.UNDONE) and run.evidence.void:
             yield f"a run on {node} {was_void}: {run.evidence.void}"
         elif run.is_suspect:
             outcome = "does not count" if record.is_excused(run) else "counts"

@@ -10,7 +10,14 @@ from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.remote_work import Json, WorkSite
 from node.contents.content_store import ContentStore
-from node.contents.manifest import DIGEST, BadManifest, Kind, is_manifest, read_files
+from node.contents.manifest import (
+    DIGEST,
+    BadManifest,
+    Kind,
+    Writing,
+    is_manifest,
+    read_files,
+)
 from node.contents.references import ManifestOutline
 from node.workspace.loading import load_manifest
 from node.workspace.snapshot import layers_of
@@ -23,6 +30,7 @@ ABSENT = ""  # the version of a path that does not exist
 UNKNOWN = "?"  # that of a file before a direct run
 
 Versions = Mapping[str, str]  # by path; only files and links
+EXTENDED = "extended"  # in place of the version to which a task has appended
 
 
 class Question(NamedTuple):
@@ -118,6 +126,10 @@ class History:
         results = await self.results(record) or {}
         bases = self._bases_of(record)
         return [path for path in results if path not in bases]
+
+    def extended(self, record: Record) -> list[str]:
+        """After `results`: return the files to which a task has only appended."""
+        return [p for p, base in self._bases_of(record).items() if base == EXTENDED]
 
     def _bases_of(self, record: Record) -> Versions:
         """Return the versions that a task's results have replaced."""
@@ -288,4 +300,9 @@ def _load(
         for entry in entries
         if entry.kind is not Kind.DIRECTORY
     }
-    return versions, {e.path: e.base for e in entries if e.base and e.path in versions}
+    bases = {
+        entry.path: EXTENDED if entry.writing is Writing.APPEND else entry.base
+        for entry in entries
+        if entry.base and entry.path in versions
+    }
+    return versions, bases

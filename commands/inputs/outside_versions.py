@@ -26,6 +26,7 @@ from commands.port.remote_work import Json, WorkSite
 from commands.software import code_variables
 from leoronic.shared import file_status
 from leoronic.shared.tree import TRANSIENT, Tree
+from node.contents.spelling import without_backup_ending
 from node.software import probing
 from node.view import entries, places
 from node.view.caller.added_names import AddedNames, NamesByFolder
@@ -281,7 +282,8 @@ def changed_outside(site: WorkSite, request: Json) -> Json:
                 continue
             for path, fate in _changes(first.get(spelling), files, listed_us):
                 real = os.path.realpath(path) if ignored or written else path
-                if real in ignored or (fate is ChangeKind.REMOVED and real in written):
+                is_own = without_backup_ending(real) in ignored
+                if is_own or (fate is ChangeKind.REMOVED and real in written):
                     continue
                 status = _changed_status(path, files.get(path), fate, listed_us)
                 last = final.get(spelling) if has_ended else None

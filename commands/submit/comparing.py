@@ -8,7 +8,6 @@ file that it was given. Nor does the map's own log count.
 from __future__ import annotations
 
 import os
-import re
 from collections import defaultdict, deque
 from hashlib import sha256
 from typing import Collection, Container, Iterable, Iterator, Mapping, Sequence
@@ -26,6 +25,7 @@ from commands.submit.preparing import PreparedCall, fill, template_of
 from commands.submit.replaced_values import ReplacedValues
 from commands.submit.values import Values
 from leoronic.shared.task_options import OUTCOME, TASK_OPTIONS
+from node.contents.spelling import without_backup_ending
 from records.digests import is_in_place, unsalted
 from records.needs import LargeData, Needs, StartTime, Workspace
 from records.record import UNFINISHED, Record, State
@@ -37,7 +37,6 @@ MANY_VERSIONS = 8  # of one result, as of a list to which every task appends
 
 _OUTCOME_FIELDS = [o.field for o in TASK_OPTIONS if o.field and o.effect is OUTCOME]
 _NO_WORKSPACE = Workspace()
-_BACKUP = re.compile(r"\.~\d+~\Z")  # as a delivery leaves of an edited result
 
 
 def in_groups(items: Sequence[int]) -> Iterator[Sequence[int]]:
@@ -105,6 +104,8 @@ class InputComparison:
         self._fetched: dict[str, set[str]] = {}  # by job: files that have changed since
         self._logs: set[str] = set()  # of this map, and of the earlier ones
         self._is_unnamed: dict[str, bool] = {}  # by log
+        self._appenders: dict[str, str] = {}  # by path: a command that has extended it
+        self._common_logs: set[str] = set()  # Several commands have appended to these.
         self.history = History(call, call.ghost)
         self.outside = OutsideChanges(call, values.rows)
         self.replaced = ReplacedValues(call, earlier, values, self.history)
@@ -135,6 +136,9 @@ class InputComparison:
             await self.replaced.note(record, index)
             for path, version in (await self.history.results(record) or {}).items():
                 self._produced.setdefault(path, []).append(version)
+            for path in self.history.extended(record):
+                if self._appenders.setdefault(path, record.command) != record.command:
+                    self._common_logs.add(path)
             left = await results_of(self.history, record)
             # To these tasks an older one's result is an input: `test -e out || ...`.
             self._results.update(left if index in matched else ())
@@ -180,7 +184,8 @@ class InputComparison:
     def _is_result(self, full: str) -> bool:
         tops = (root.rstrip("/") + "/" for root in self._reply.roots)
         inside = [full[len(top) :] for top in tops if full.startswith(top)]
-        is_delivered = any(path in self._produced for path in (full, *inside))
+        paths = (without_backup_ending(path) for path in (full, *inside))
+        is_delivered = any(path in self._produced for path in paths)
         return is_delivered or full in self.outside.created
 
     def _is_mere_log(self, full: str) -> bool:
@@ -273,7 +278,8 @@ class InputComparison:
         """Return a file outside that a task has replaced, if it has changed since."""
         replaced = await self.history.replaced(record) if record.brought else {}
         for path, version in replaced.items():
-            if path[0] == "/" and version != ABSENT and path not in self._made:
+            is_own = path in self._made or path in self._common_logs
+            if path[0] == "/" and version != ABSENT and not is_own:
                 if not await self.history.is_on_disk(path, version):
                     if not await absent_among(self._call, [path]):
                         return path
@@ -293,6 +299,8 @@ class InputComparison:
 
     async def _is_expected(self, path: str) -> bool:
         """Return whether an input differs only because of the map itself."""
+        if path in self._common_logs:
+            return True
         if len(self._produced.get(path, ())) < MANY_VERSIONS:
             return await self._is_explained(path)
         if path not in self._is_expected_of_many:
@@ -315,7 +323,7 @@ class InputComparison:
         produced = self._produced.get(path, [])
         if version in produced or version in self._sources:
             return True
-        is_made = _BACKUP.sub("", path) in self._made
+        is_made = without_backup_ending(path) in self._made
         if version != ABSENT and is_made and not self._is_value(path):
             return True
         if any(map(is_in_place, (version, *produced))):

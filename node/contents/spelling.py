@@ -11,6 +11,7 @@ done.
 from __future__ import annotations
 
 import os
+import re
 from itertools import count
 from typing import Iterator
 
@@ -79,3 +80,8 @@ def _is_same_name(one: str, other: str) -> bool:
                 return False
         directory = os.path.join(directory, name)
     return True
+
+
+def without_backup_ending(path: str) -> str:
+    """Return the file whose backup a path is, or else the path itself."""
+    return re.sub(r"\.~\d+~\Z", "", path)

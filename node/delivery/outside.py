@@ -28,7 +28,7 @@ def permitted(
     if not manifest.outside:
         return manifest
     entries = {}
-    outside = []
+    created = []
     refused = []
     for path, entry in manifest.as_one().entries.items():
         full = located(top, path)
@@ -42,12 +42,12 @@ def permitted(
             and not protected.is_own(full)
         ):
             entries[path] = entry
-            outside.append(entry)
+            if not (entry.base or scope.is_cache(path)):
+                created.append(entry)
         elif not (entry.kind is Kind.DIRECTORY and os.path.isdir(full)):
             refused.append(entry)
     problems = [f"this job may not write to {_shown(refused)}"] if refused else []
-    written = [entry for entry in outside if entry.kind is not Kind.REMOVED]
-    notes = [WROTE_OUTSIDE + _shown(written)] if written else []
+    notes = [WROTE_OUTSIDE + _shown(created)] if created else []
     return manifest._replace(
         entries=entries,
         outside={},

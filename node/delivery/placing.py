@@ -4,7 +4,7 @@
 2. Sync those files, so that a power cut leaves none empty under its real name.
 3. If the result cannot arrive whole and a direct run may replace it, stop here.
 4. Change each repository as a whole, or not at all (repository_change.py).
-5. For each other file, decide (choosing.py), write the journal, then rename or append
+5. For each other file, decide (examining.py), write the journal, then rename or append
    (appends.py). A file that is in use or has hard links may be written into instead
    (in_place.py).
 6. Sync the directories, and only then carry out or report the removals (removals.py).
@@ -40,7 +40,6 @@ from node.contents.protected import BOOKKEEPING
 from node.contents.spelling import BACKUP, OTHER
 from node.delivery import appends
 from node.delivery.arrival import Arrival
-from node.delivery.choosing import REPLACING, Chooser
 from node.delivery.conflicts import Action, Origin, RunIsVoid
 from node.delivery.destination import (
     DeliverySite,
@@ -50,6 +49,7 @@ from node.delivery.destination import (
 )
 from node.delivery.directories import Directories
 from node.delivery.directory_thread import Steps
+from node.delivery.examining import REPLACING, Chooser
 from node.delivery.in_place import InPlace, clean_up, reaches_hard_links
 from node.delivery.journal import Provenance
 from node.delivery.removals import Removals

@@ -69,7 +69,8 @@ class Removals:
             # A result that looks like it may be a copy, or the very file.
             results = arrival.manifest.entries.values()
             look = status.st_size, status.st_mtime_ns
-            if any((e.size, e.time_ns) == look for e in results if e.kind is Kind.FILE):
+            looks = ((e.size, e.time_ns) for e in results if e.kind is Kind.FILE)
+            if look in looks and arrival.site.is_as_given(entry.base, full, status):
                 raise RunIsVoid(f"it moves {arrival.shown(entry.path)}, a hard link")
 
     def _find(self, entry: Entry) -> tuple[str, os.stat_result | None]:

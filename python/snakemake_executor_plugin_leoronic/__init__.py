@@ -35,7 +35,8 @@ common_settings = CommonSettings(
 )
 
 POLL_S = 0.1
-# The node's bookkeeping must not be delivered over ours.
+# The node's bookkeeping must not be delivered over ours. --no-remove keeps ours, and
+# rules out a direct run, in which the workspace would be the real directory.
 CLEANUP = """trap 'rm -rf "${LEORONIC_WORKSPACE:?}/.snakemake"' EXIT"""
 # Tools keep copies of the environment in such variables, so the node must screen them.
 TOOLS_OWN = ("__", "DIRENV_")
@@ -152,6 +153,7 @@ class Executor(RemoteExecutor):  # type: ignore[misc]
         task = task._replace(
             script=self.format_job_exec(job),
             prologue=CLEANUP,
+            options=[*task.options, "--no-remove"],
             hints=hints,
             checks=[*task.checks, *job_files.copy_checks(job)],
             environment={**task.environment, "PATH": os.pathsep.join(path)},

@@ -135,11 +135,12 @@ Path("only").write_text("x"), Path("spent").write_text("x")
 with Cluster(mirror=True) as pool:
     pool.submit(os.remove, "spent").result()
     print(os.path.exists("spent"))
-    pool.submit(lambda: shutil.move("only", os.path.expanduser("~/.lesshst"))).result()
+    call = pool.submit(lambda: shutil.move("only", os.path.expanduser("~/.lesshst")))
+    print(type(call.exception()).__name__)  # This machine is drained.
     print(os.path.exists("only"))
 """
     out, err = run(full, text)
-    assert out == ["False", "False"] and "runs again" in " ".join(err)
+    assert out == ["False", "TaskDied", "True"] and "runs again" in " ".join(err)
 
 
 def test_two_workers_read_what_each_other_wrote_and_may_write_outside(full):

@@ -179,6 +179,7 @@ def memory_of(pid, what="VmHWM"):
 def calls_of(work):
     """Return how many functions some work calls, including built-in ones."""
     events = []
+    gc.collect()  # The finalizers of other tests' garbage would count too.
     sys.setprofile(lambda frame, event, argument: events.append(event))
     try:
         work()

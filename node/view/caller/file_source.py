@@ -537,7 +537,7 @@ class FileSource:
             status = os.stat_result((old.mode, old.inode, -1, *[0] * 7))
         if not os.access(source, os.R_OK):
             raise Denied(FORBIDDEN, path)
-        if not requester.is_at_home and has_capabilities(source, row.mode):
+        if has_capabilities(source, row.mode):
             raise Denied(SET_ID, path)
         if not (requester.is_at_home or self._exposure.may_read(path, real, status)):
             raise Denied(WITHHELD, path)

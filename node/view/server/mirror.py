@@ -21,6 +21,7 @@ from itertools import count, takewhile
 from typing import Collection, Iterator, Mapping
 
 from node.view import entries, places
+from node.view.caller.privileged import has_capabilities
 from node.view.chunk_cache import ChunkCache
 from node.view.entries import CHUNK_BYTES, Denied, FileRow, Folder
 from node.view.packs.footprint import (
@@ -175,6 +176,8 @@ class Mirror:
     def _read_directly(self, path: str, row: FileRow, offset: int, end: int) -> bytes:
         if is_in_place(self.reads.inputs.get(path, "")) and not self.source.is_at_home:
             return b""  # The caller has to note what is read.
+        if has_capabilities(path, row.mode):
+            return b""  # The caller refuses it.
         return self.source.files.read(path, offset, end - offset, row.stamp)
 
     def packed(self, path: str, row: FileRow) -> Iterator[tuple[int, bytes]]:

@@ -43,7 +43,6 @@ def ending(state, phase, given_up="", terms=SHELL_TERMS, cores=1, **detail):
         ("it reads ~/my diary, which is private", "add: --send ~/'my diary'"),
         ("it reads diary, which is private", "add: --send diary"),
         ("it reads ~/.cache/hub/m/w, which is private", "add: --send ~/.cache/hub"),
-        ("it changes ~/out/a, which is outside the directory", "that contains them"),
         ("it changes ~/.local/bin/a, which is outside the directory", "the directory"),
     ],
 )

@@ -262,7 +262,7 @@ def test_workers_that_mount_the_same_disk_wait_for_it_too():
 
 
 @pytest.mark.ci
-def test_a_retry_does_not_meet_the_result_of_a_run_that_has_lacked_room():
+def test_a_run_that_lacks_room_even_directly_fails_despite_its_exit_code():
     with machines_and_disks(random.Random(1)) as (lan, (_, out)):
         laptop = lan.first
         folder = laptop.folder("work")
@@ -271,11 +271,11 @@ def test_a_retry_does_not_meet_the_result_of_a_run_that_has_lacked_room():
         )
         out.point.chmod(0o777)
         laptop.check("; ".join(f"leoronic_drain {w.address}" for w in lan.workers))
-        line = "test -e /mnt/out/{} || bash s.sh >/mnt/out/{}"
+        line = "bash s.sh >/mnt/out/{}"
         with filled(laptop.user_home, leaving=50 << 20):
             laptop.check(f"leoronic_map --no-wait --name job '{line}' -- a", folder)
             (failed,) = await_end(laptop)
-            assert NO_MORE_ROOM in failed["reason"]
+            assert "so files may be half written" in failed["reason"]
         laptop.check("leoronic_retry job; leoronic_wait job")
         assert files_in(out.point) == {"a": b"%d\n" % (60 << 20)}
 

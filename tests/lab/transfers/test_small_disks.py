@@ -2,6 +2,7 @@
 
 import os
 import re
+from pathlib import Path
 
 import pytest
 
@@ -77,13 +78,13 @@ def test_the_laptop_may_be_closed_if_the_rest_of_a_large_job_fits(names):
     with bare_lan(WORKER, first=first, rate="") as lan:
         laptop, worker = lan.all
         folder, files = folder_with(laptop, [*"abcdefgh", "shared"], 2 * MB)
-        gate = f'test {{}} = a || until test -e "{worker.top}/go"; do sleep 0.1; done'
+        gate = "test {} = a || until test -e /run/go; do sleep 0.1; done"
         task = f"sleep 0.3; {gate}; cat {names} >{{}}.out"
         line = f"leoronic_map --no-copy --name job '{task}' -- ?"
         with on_a_terminal(laptop, line + "; echo exit $?.", folder) as screen:
             read_until(screen, MAY_LEAVE)
             laptop.kill9()
-        (worker.top / "go").touch()
+        Path(f"/proc/{worker.pid}/root/run/go").touch()
         until("all are done", lambda: set(worker.states().values()) == {"done"}, 120)
         laptop.start()
         laptop.check("leoronic_wait job")

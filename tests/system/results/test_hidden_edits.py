@@ -101,8 +101,8 @@ def test_an_edit_during_the_task_is_kept(caller, on_disk, kind, action, name, va
     caller.check("ln a ../seed; " * (kind == "local") + retag(), disk)
     gate.open()
     code, _, err = caller.sh("leoronic_wait job", disk)
-    result = {"b": sums(data)} if "mv" in action else {"a.1": sums(data + b"tag\n")}
-    if (caller.way, kind, value) == (Way.LOCAL, "local", "a"):
+    result = {"b": sums(data)} if action[:2] == "mv" else {"a.1": sums(data + b"tag\n")}
+    if (caller.way, kind) == (Way.LOCAL, "local") and (value == "a" or "a.1" in result):
         assert code == 1  # It has no copy, so it may have read a mixture.
         result = {}
     assert "changed" in err, err

@@ -57,3 +57,11 @@ def test_a_task_that_leaves_a_writing_process_replaces_nothing(caller):
 def test_a_fifo_is_made_by_a_direct_run(caller):
     caller.allow_home()
     caller.check("leoronic_run mkfifo pipe; test -p pipe")
+
+
+def test_the_output_of_a_run_that_its_delivery_voids_is_not_printed(caller):
+    caller.allow_home()
+    write(caller.folder, count="0")
+    line = "n=$(cat count); echo $((n + 1)) | tee count; : {}"
+    out = caller.check(f"leoronic_map '{line}' -- 1 2 3 4")
+    assert sorted(out.split()) == ["1", "2", "3", "4"]

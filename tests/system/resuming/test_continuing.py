@@ -89,12 +89,11 @@ def test_a_failed_task_does_not_run_on_its_partial_result(caller, size):
 def test_an_interrupted_map_that_replaced_its_files_is_attached_to_once(
     caller, files, value
 ):
-    gate, value = Gate(caller), value.replace("SHARED", str(caller.shared))
+    common = caller.common_folder()
+    gate, value = Gate(caller), value.replace("SHARED", str(common))
     line = f"leoronic_map '{gate.line}; bash convert.sh {files}; echo ran' -- {value}"
-    show = f"; cat d/a {caller.shared}/a"
-    caller.check(
-        f"{SETUP}umask 0; mkdir d; touch d/a {caller.shared}/a; ln -s d/a link"
-    )
+    show = f"; cat d/a {common}/a"
+    caller.check(f"{SETUP}umask 0; mkdir d; touch d/a {common}/a; ln -s d/a link")
     interrupt(caller, line, gate)
     let_end(caller, gate)
     assert caller.check(line + show).split() == ["ran", "x"]

@@ -42,7 +42,7 @@ def test_a_changed_input_makes_its_value_run_again(caller, case):
     first, second, third, fourth, _ = map(str.split, out.split("="))
     assert first and (second, third[-1:]) == ([], [expected])
     # A fetched file that is gone counts as changed for as long as its job is kept.
-    is_gone = caller.way is Way.FULL and case in ("removed", "older file")
+    is_gone = case in ("removed", "older file")
     assert fourth == (third if is_gone else [])
 
 
@@ -67,21 +67,22 @@ def test_old_files_that_arrive_in_a_moved_folder_are_noticed(caller):
 
 @in_ways(Way.LOCAL)
 @pytest.mark.parametrize(
-    "line, is_doubtful",
+    "line",
     [
-        ("cp ../raw/{} ../out/{}", False),
-        ("cp -t ../out ../raw/{}", False),
-        ("gzip ../raw/{}", False),
-        ("echo >>../p.ini", False),
-        ("echo | tee -a ../p.ini", True),
-        ("sed -i s/^/x/ ../raw/{}", True),
+        "cp ../raw/{} ../out/{}",
+        "cp -t ../out ../raw/{}",
+        "gzip ../raw/{}",
+        "echo >>../p.ini",
+        "echo >>list",
+        "echo | tee -a ../p.ini",
+        "sed -i s/^/x/ ../raw/{}",
     ],
 )
-def test_what_the_job_wrote_itself_is_no_change(caller, line, is_doubtful):
+def test_what_the_job_wrote_itself_is_no_change(caller, line):
     resume = f"leoronic_map --resume '{line}; echo {{}}' -- 1 2\n"
     code, out, err = caller.sh(SETUP + resume * 2)
     assert (code, out.split()) == (0, ["1", "2"]), err
-    assert ("changed while the earlier tasks ran" in err) == is_doubtful
+    assert "changed while the earlier tasks ran" not in err
 
 
 @in_ways(Way.LOCAL)

@@ -268,9 +268,10 @@ def test_output_that_cannot_be_taken_back_fails_the_call(cluster):
     )
     code, out, err = cluster.sh(
         f"echo '{script}' >s.sh; leoronic_drain; "
-        "leoronic_run --name job sh s.sh >out & "
-        'until [ -s out ]; do sleep 0.05; done; leoronic_undrain; touch "$LEDGER.go"; '
-        "wait $!; code=$?; cat out; leoronic_get_output job; exit $code"
+        "leoronic_run --name job sh s.sh >../out & "
+        "until [ -s ../out ]; do sleep 0.05; done; leoronic_undrain; "
+        'touch "$LEDGER.go"; '
+        "wait $!; code=$?; cat ../out; leoronic_get_output job; exit $code"
     )
     assert code == 1 and out.split()[1:] == ["laptop", "laptop"], err
     assert "the output is wrong" in err and "leoronic_get_output job" in err

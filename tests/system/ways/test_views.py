@@ -93,7 +93,7 @@ def test_resume_notices_a_change_in_a_file_that_another_job_has_fetched(caller, 
     "line, reason",
     [
         ("cat $(echo yraid/.. | rev) | wc -c", "which is private"),
-        ("echo >~/.lesshst; rm ../open", "may have moved"),
+        ("echo >~/$(echo .lesshst); rm ../open", "may have moved"),
     ],
 )
 @in_ways(Way.FULL)
