@@ -132,16 +132,15 @@ def start(name, shape):
     count, gigabytes = shape.split("x")
     with bare_lan(first=LAPTOP, is_drained=False) as lan:
         laptop, folder = lan.first, lan.first.folder("work")
-        size = int(float(gigabytes) * 1000 * MB)
-        mark = f"/dev/shm/started{os.getpid()}"  # A view shows this folder as it is.
+        size, mark = int(float(gigabytes) * 1000 * MB), laptop.user_home / "started"
         laptop.check(f"seq -f %.0f.mkv {count} | xargs truncate -s {size}", folder)
-        line = f"head -c1 {{}}; date +%s.%N >>{mark}; sleep 600"
-        call = f"ls | leoronic_map '{line}' &>../printed &"
-        wait = f"until test -s {mark}; do sleep 0.2; done"
+        line = "head -c1 {} >/dev/null; date +%s.%N; sleep 600"
+        call = f"ls | leoronic_map '{line}' >../started 2>../printed &"
+        wait = "until test -s ../started; do sleep 0.2; done"
         began = float(laptop.check(f"date +%s.%N; {call} {wait}", folder, 900))
         status = Path(f"/proc/{laptop.pid}/status").read_text().split()
         peak = int(status[status.index("VmHWM:") + 1]) >> 10
-        seconds = float(laptop.check(f"head -1 {mark}; rm {mark}")) - began
+        seconds = float(mark.read_text().split()[0]) - began
         print(f"{count} files of {gigabytes} GB: the first task starts after", end=" ")
         print(f"{seconds:.2f} s, and the node's peak is {peak} MiB", flush=True)
 

@@ -2,7 +2,7 @@
 
 import os
 import re
-from pathlib import Path
+import subprocess
 
 import pytest
 
@@ -75,16 +75,18 @@ def test_a_library_that_fits_no_disk_twice_is_converted():
 )
 def test_the_laptop_may_be_closed_if_the_rest_of_a_large_job_fits(names):
     first = CALLER._replace(copy_limit="1M")
-    with bare_lan(WORKER, first=first, rate="") as lan:
+    holder = subprocess.Popen(["cat"], stdin=subprocess.PIPE)  # Tasks await its end.
+    with holder, bare_lan(WORKER, first=first, rate="") as lan:
         laptop, worker = lan.all
         folder, files = folder_with(laptop, [*"abcdefgh", "shared"], 2 * MB)
-        gate = "test {} = a || until test -e /run/go; do sleep 0.1; done"
+        gate = f"test {{}} = a || tail -s 0.1 --pid {holder.pid} -f /dev/null"
         task = f"sleep 0.3; {gate}; cat {names} >{{}}.out"
         line = f"leoronic_map --no-copy --name job '{task}' -- ?"
         with on_a_terminal(laptop, line + "; echo exit $?.", folder) as screen:
             read_until(screen, MAY_LEAVE)
             laptop.kill9()
-        Path(f"/proc/{worker.pid}/root/run/go").touch()
+        holder.kill()
+        holder.wait()
         until("all are done", lambda: set(worker.states().values()) == {"done"}, 120)
         laptop.start()
         laptop.check("leoronic_wait job")
