@@ -306,6 +306,7 @@ class FilePlan:
             site.contents, tree.top, tree.followed, self.small_files, reach
         )
         snapshot.unnamed = self.unnamed
+        snapshot.is_step = self._request.has_after
         if self.unnamed:
             snapshot.key = signing_key(site.state)
             snapshot.chain_began_ns = self._request.chain_began_ns

@@ -195,6 +195,7 @@ class Snapshot:
         # A file that has changed since may be an earlier step's result, or the user's
         # edit of one. A worker tells them apart by the plain digest; see layout.py.
         self.chain_began_ns = NUMBER_MAX
+        self.is_step = False  # An earlier step's removals may arrive during the add.
         self._contents = contents
         self._top = top
         self._follow = follow
@@ -362,7 +363,8 @@ class Snapshot:
 
     def _skip(self, path: str, error: Exception) -> None:
         refusal = _input_error(path, error)
-        if path not in self._optional:
+        is_removed = self.is_step and refusal.errno == errno.ENOENT
+        if not (is_removed or path in self._optional):
             raise refusal from None
         self.skipped[path] = str(refusal.strerror)
 

@@ -149,6 +149,17 @@ def test_an_input_that_changes_while_it_is_read_is_refused(
     assert tree(built(machine, inputs.layers).path) == {"other": "fine"}
 
 
+def test_a_step_does_without_a_file_that_is_removed_during_its_add(machine, home):
+    write(home, early="1", late="2", other="3")
+    snapshot = Snapshot(machine.contents, str(home))
+    snapshot.is_step = True
+    (home / "early").unlink()
+    snapshot.sizes([["early", "late", "other"]])
+    (home / "late").unlink()
+    (inputs,) = snapshot.take(["early", "late", "other"], [[]])
+    assert tree(built(machine, inputs.layers).path) == {"other": "3"}
+
+
 @pytest.mark.parametrize("path", ["none", "fifo", "../x", "/etc/passwd", "file/x"])
 def test_a_path_that_cannot_be_sent_is_refused_by_name(machine, home, path):
     os.mkfifo(str(home / "fifo"))
