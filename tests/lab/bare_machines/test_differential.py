@@ -117,8 +117,12 @@ class TestWithHelpers:
         def states():
             return [each["state"] for each in helper.rows()]
 
+        def has_run():
+            whys = (helper.call("leoronic_why", each["id"]) for each in helper.rows())
+            return "done" in states() or any("was void" in why for why in whys)
+
         def leave_until_the_end():
-            until("a task has ended", lambda: "done" in states(), 60)
+            until("a run has ended", has_run, 60)
             if name in WITHOUT_CALLER:
                 until("it has a trace", lambda: states().count("done") > 1, 60)
             with switched_off(lan, laptop):
