@@ -16,6 +16,7 @@ Everything here may block, so it runs in a thread.
 from __future__ import annotations
 
 import os
+import stat
 import struct
 from hashlib import sha256
 from typing import Iterator
@@ -99,11 +100,16 @@ def _complete(journal: Journal, full: str) -> None:
     """Carry out a file's pending append, if it has one."""
     pending = _pending_of(full)
     try:
-        source = os.open(pending, os.O_RDONLY | os.O_NOFOLLOW)
+        source = os.open(pending, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
     except FileNotFoundError:
         return
     try:
-        end = os.fstat(source).st_size - PLAN.size
+        status = os.fstat(source)
+        # In a folder such as /tmp, others may create that name but not change the file.
+        is_shared = os.stat(os.path.dirname(full)).st_mode & stat.S_ISVTX
+        if is_shared and status.st_uid != os.geteuid():
+            raise OSError(f"{pending} belongs to another user")
+        end = status.st_size - PLAN.size
         name, start, offset = PLAN.unpack(os.pread(source, PLAN.size, max(end, 0)))
         if not journal.has_appended(name.hex()):
             _write_rest(_pieces(source, start, end), full, offset)
