@@ -60,6 +60,7 @@ from node.state.state_directory import mark_used
 from node.terminal import SPELLING, proclaim, say, show
 from node.transfer.cleaning import Sweeper
 from node.version import VERSION
+from records.record import UNFINISHED, Record, State
 from records.units import format_size
 from roles import getting_cookie
 from roles.machine import Machine
@@ -109,6 +110,7 @@ class Comrade(Machine[Core]):
         serve_readers(self.streams, self.store, self.core)
         self.relay = Relay(self.loop, self.core, self, config.home)
         self.control = Control(self, verbs.of_comrade())
+        self.core.listeners.append(self._on_task_change)
         self.streams.handlers[Service.CALL] = self.control.serve
         self.streams.handlers[Service.NODES] = self._on_nodes
         self.streams.handlers[Service.HAND_OVER] = self._on_hand_over
@@ -309,6 +311,19 @@ class Comrade(Machine[Core]):
         """Return the addresses of the comrades that this node cannot join, and why."""
         unmet = self.links.recently_unmet().items()
         return {address: each.mismatch for address, each in unmet if each.mismatch}
+
+    def _on_task_change(
+        self, task: Record, old: State | None, new: State | None
+    ) -> None:
+        if (
+            old in UNFINISHED
+            and new in (State.DONE, State.FAILED)
+            and task.needs.ticket
+        ):
+            if self.core.local_node(task.home.node) is not None:
+                from commands.inputs.ended_tasks import ended_tasks
+
+                ended_tasks(self.control).add([task])
 
     def _own_ghosts(self) -> list[str]:
         return [ghost.writer for ghost in self.core.ghosts.values()]

@@ -97,7 +97,7 @@ class Core(Node):
         )
         self.local_contents.sent_listeners.append(self.acknowledger.on_sent)
         self.deliveries = DueResults(
-            queue, self.chains, self._local_node, self.executor.mine, self
+            queue, self.chains, self.local_node, self.executor.mine, self
         )
         self.readers = Readers(queue)
         self.listeners: list[OnChange] = []  # of commands that follow some tasks
@@ -663,7 +663,7 @@ class Core(Node):
         if record and run and (not run.is_at_home or self.scheduler.caller_of(record)):
             self.on_result_lost(key, run_key)
 
-    def _local_node(self, home: str) -> str | None:
+    def local_node(self, home: str) -> str | None:
         """Return the node that a home means now, if it is this one or its ghost."""
         if home == self.me.node_id:
             return home

@@ -32,13 +32,11 @@ async def _serve(role: Role, stream: Stream, job: str) -> None:
     from commands.inputs import (
         caller_clock,
         choosing,
-        directory_listing,
-        history,
+        continued_rows,
         job_disks,
         output_writing,
-        outside_versions,
         seven_field_files,
-        versions_in_place,
+        stored_successes,
     )
     from commands.port import remote_work
     from commands.submit import unknown_program, values
@@ -47,22 +45,19 @@ async def _serve(role: Role, stream: Stream, job: str) -> None:
         seven_field_files.store_files,
         seven_field_files.existing_files,
         caller_clock.seconds_until,
-        choosing.plain_paths,
-        directory_listing.changed_since_fetched,
-        history.stored_versions,
+        choosing.first_changed,
+        continued_rows.judge_rows,
+        continued_rows.leads_to_disk,
+        continued_rows.record_ends,
+        continued_rows.remove_receipts,
         output_writing.apply_draft,
         output_writing.drop_draft,
         output_writing.extend_draft,
         output_writing.locate_output,
-        outside_versions.changed_outside,
-        outside_versions.note_final_versions,
         job_disks.examine_disks,
-        job_disks.is_former_source,
+        stored_successes.write_receipts,
         unknown_program.is_file,
         values.first_existing,
-        versions_in_place.absent_paths,
-        versions_in_place.first_changed,
-        versions_in_place.have_versions,
     ]
     function = {each.__name__: each for each in functions}[job]
     request = await stream.read_all()
@@ -70,14 +65,13 @@ async def _serve(role: Role, stream: Stream, job: str) -> None:
 
 
 async def _serve_long(role: Role, stream: Stream, job: str) -> None:
-    from commands.inputs import choosing, file_pieces, looking
+    from commands.inputs import choosing, file_pieces
     from commands.pool import staged_inputs
     from commands.port import remote_work
 
     generators = (
         choosing.choose_in_batches,
         file_pieces.cut_file,
-        looking.look_at_inputs,
         staged_inputs.store_staged,
     )
     function = {each.__name__: each for each in generators}[job]

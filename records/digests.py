@@ -16,11 +16,6 @@ def keyed(key: bytes, digest: str) -> str:
     return KEYED_PREFIX + code[len(KEYED_PREFIX) :]
 
 
-def is_keyed(version: str) -> bool:
-    """Return whether `keyed` has made a version."""
-    return version.startswith(KEYED_PREFIX)
-
-
 def is_in_place(digest: str) -> bool:
     """Return whether a content is an input that its caller has not copied."""
     return digest.startswith(IN_PLACE_PREFIX)

@@ -42,7 +42,6 @@ from records.needs import (
 from records.noted_disks import parse_accepted
 from records.record import Content, Detail, Home, Label, OutputFile, Phase, Record, Run
 from records.spans import SPANS, Spans
-from records.targets import TARGETS_MAX, TOUCHED_MAX, DirectWrite, Touched
 
 RUNS_MAX = 1000  # of one task; far more than retries and losses can produce
 ALIASES_MAX = 100  # of one task; each is a node that has added it unaware of the others
@@ -122,11 +121,6 @@ def parse_detail(detail: Mapping[str, object]) -> Detail:
     return cast(Detail, {name: DETAIL[name](value) for name, value in detail.items()})
 
 
-def _touched(value: object) -> Touched:
-    path, version, was_there = sequence(value)
-    return Touched(parse_path(path), parse_optional_digest(version), flag(was_there))
-
-
 DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "node": shared(_message),
     "at": real,
@@ -166,8 +160,7 @@ DETAIL: dict[str, Parser[object]] = {  # the fields of Detail
     "build": shared(_message),
     "nospace": flag,
     "connected": flag,
-    "wrote": matching(f"[{''.join(DirectWrite)}]{{1,{TARGETS_MAX}}}"),
-    "touched": many(_touched, TOUCHED_MAX),
+    "wrote": text_to(1000),
     "lack": _message,
     "void": _message,
     "missed": parse_path,

@@ -8,7 +8,6 @@ from typing import Sequence
 from records.compat import NamedTuple
 from records.needs import File
 from records.record import AWAITS_DISK, NO_CONTENT, Content, Run
-from records.targets import Touched
 
 # Our own words for a run's `cause` and `why`, and for a task's `given_up` and
 # `undelivered`. Records of all formats store them, so they must not change.
@@ -165,7 +164,5 @@ class Ended(NamedTuple):
     untraced: bool | None = None
     covered: bool | None = None
     whole: tuple[str, ...] | None = None
-    wrote: str | None = None
-    touched: tuple[Touched, ...] | None = None
     connected: bool | None = None
     void: Void | None = None  # for verdicts.py, which decides what it means

@@ -51,7 +51,7 @@ from records.submitter import (
     VARIABLES_NAME,
     Submitter,
 )
-from records.targets import TARGETS_MAX, OutsideTarget, Sharing
+from records.tickets import TICKET
 
 # The names of the inputs that describe the caller's machine. They do not become files
 # in the task's directory.
@@ -161,7 +161,7 @@ class Needs(NamedTuple):
     start: StartTime | None = None
     data: LargeData = LargeData()
     halt: int = 0  # with --halt: a number that grows from call to call; see halting.py
-    targets: tuple[OutsideTarget, ...] = ()
+    ticket: str = ""  # of a map's task; see tickets.py
     disks: Disks = ()  # of the caller's machine; see Record.disks
     # Only for a seven-field task; see preferring.py. The requirements that its command
     # cannot do without, and whether another task has added it.
@@ -180,7 +180,7 @@ class Needs(NamedTuple):
     def common(self) -> Needs:
         """These needs without what differs between the tasks of one map."""
         return self._replace(
-            files=(), workspace=None, typed="", targets=(), data=NO_NEEDS.data
+            files=(), workspace=None, typed="", ticket="", data=NO_NEEDS.data
         )
 
     @property
@@ -363,13 +363,6 @@ def _large_data(value: object) -> LargeData:
     return LargeData(flag(is_large), _digests(divisible), NUMBER(unlisted_bytes))
 
 
-def _target(value: object) -> OutsideTarget:
-    path, sharing, is_result = sequence(value)
-    if not parse_path(path).startswith("/"):
-        raise ValueError("not an absolute path")
-    return OutsideTarget(parse_path(path), Sharing(string(sharing)), flag(is_result))
-
-
 def _build(value: object) -> tuple[str, int]:
     name, size = sequence(value)
     return parse_path(name), NUMBER(size)
@@ -462,7 +455,8 @@ def decode_needs(text: object) -> Needs:
     values = _USUAL_NEEDS.copy()
     values["by"], rest = _submitters.split(string(text))
     for name, value in mapping(json.loads(rest)).items():
-        values[name] = _NEEDS_IN_ORDER[name](value)
+        if name != "to":  # Format 7 lists the paths outside that a task may write.
+            values[name] = _NEEDS_IN_ORDER[name](value)
     return Needs._make(values.values())
 
 
@@ -514,7 +508,7 @@ NEEDS: dict[str, tuple[str, Parser[object]]] = {  # field of Needs -> JSON name,
     "start": ("start", _start_time),
     "data": ("data", _large_data),
     "halt": ("halt", NUMBER),
-    "targets": ("to", many(_target, TARGETS_MAX)),
+    "ticket": ("slip", matching(TICKET)),
     "disks": ("disks", parse_disks),
     "programs": ("prog", many(parse_path, PROGRAMS_MAX)),
     "is_nested": ("nested", flag),

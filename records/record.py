@@ -14,7 +14,6 @@ from records.needs import NO_NEEDS, File, Needs
 from records.noted_disks import Disks
 from records.spans import NO_SPANS, Spans
 from records.submitter import Submitter
-from records.targets import DirectWrite, OutsideTarget, Touched
 
 SHOWN_CHARS = 16  # the longest generated id
 # The seconds of work in a range of tasks, and the multiple of that after which the
@@ -176,8 +175,7 @@ class Detail(TypedDict, total=False):
     build: str  # only in runs of formats up to 7; nothing reads it
     nospace: bool  # only in runs of formats up to 7: a disk may have been full
     connected: bool  # it has connected to a server, so it is not repeated
-    wrote: str  # a DirectWrite for each of `Needs.targets`, up to the last write
-    touched: tuple[Touched, ...]  # by a direct run, inside its directory
+    wrote: str  # only in runs of format 7; nothing reads it
     # The remaining fields are described in Evidence, and are read through it.
     lack: str
     void: str
@@ -589,18 +587,6 @@ class Record:
     def is_later_try(self) -> bool:
         """Whether it repeats an earlier task, as after `retry` or --resume."""
         return self.root != self.key
-
-    def touched(self) -> Sequence[Touched]:
-        """Return what a direct run has done to the files that it names."""
-        run = self.runs.get(self.telling_run() or "")
-        return () if run is None or run.is_untrusted else run.detail.get("touched", ())
-
-    def direct_writes(self) -> list[tuple[OutsideTarget, DirectWrite]]:
-        """Return the targets that were written without a delivery while it ran."""
-        run = self.runs.get(self.telling_run() or "")
-        letters = "" if run is None or run.is_untrusted else run.detail.get("wrote", "")
-        pairs = zip(self.needs.targets, map(DirectWrite, letters))
-        return [pair for pair in pairs if pair[1] is not DirectWrite.NONE]
 
     @property
     def is_away(self) -> bool:

@@ -11,11 +11,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Callable, Sequence
 
 from cluster.contents.due_results import Delivery
+from commands.bash import syntax
+from commands.bash.mentions import find_mentions
 from commands.inputs.recipe import input_names
 from commands.inputs.version_sweeps import VersionSweeps
-from leoronic.shared.tree import view_root
+from leoronic.shared.tree import real_path, view_root
 from node.config.node_settings import Settings
 from node.contents.delivery_notes import DELIVERED, split_report
+from node.contents.disk_presence import DiskHold
 from node.contents.protected import Protected
 from node.delivery.conflicts import Origin
 from node.delivery.delivery import (
@@ -30,6 +33,9 @@ from node.futures import NEVER
 from node.links.services import Service
 from node.links.streams import Streams
 from node.loop import Loop
+from node.receipts.disk_looks import Disk
+from node.receipts.receipt_store import store_at
+from node.receipts.recording import Recorder, ending_of
 from node.store import Store
 from node.transfer.fetching import Transfers
 from node.view.caller.kept_versions import KeptVersions
@@ -91,9 +97,11 @@ class ResultDeliveries:
         self._node_id = node_id
         self._core = core
         self._journal = journal = journal_of(owner.config.home)
-        site = DeliverySite(
-            journal, protected, owner.store.contents, KeptVersions(owner.config.home)
+        kept, receipts = (
+            KeptVersions(owner.config.home),
+            store_at(owner.config.receipts),
         )
+        site = DeliverySite(journal, protected, owner.store.contents, kept, receipts)
         self._deliveries = Deliveries(
             node_id, owner.loop, owner.streams, owner.files, owner.store.contents, site
         )
@@ -108,6 +116,8 @@ class ResultDeliveries:
     async def bring(self, record: Record, run_key: str, node: str) -> None:
         """Deliver a run's result to its home on a node, and tell the core."""
         request = self._request(record, run_key, record.home.directory, overwrite=True)
+        named = () if record.needs.ticket else input_names(record.needs)
+        request = request._replace(ending=ending_of(record, run_key, named))
         outcome = await self._deliveries.deliver(node, request)
         if outcome.status is DeliveryStatus.BLOCKED:
             if not self._core().deliveries.obstacle_of(record):
@@ -277,6 +287,19 @@ class ResultDeliveries:
         self._core().on_delivery(record.key, run_key, status, outcome.text)
 
 
+def direct_recorder(
+    owner: FilesHost, record: Record, run_key: str, hold: DiskHold
+) -> Recorder:
+    """In a thread: return the recorder for a direct run that is about to start."""
+    line = syntax.parse(record.needs.typed or record.command)
+    found = () if record.needs.ticket else find_mentions(line, {}).paths
+    words = (os.path.expanduser(each.path) for each in found if not each.is_pattern)
+    ending = ending_of(record, run_key, list(map(os.path.normpath, words)))
+    top, store = real_path(record.home.directory), store_at(owner.config.receipts)
+    disk = Disk(top, store, lambda path: hold.path_of(path) or path)
+    return Recorder(disk, owner.store.contents, ending)
+
+
 def _may_run_directly(record: Record, run_key: str) -> bool:
     """Return whether a direct run may take the place of one that has ended."""
     needs = record.needs
@@ -296,5 +319,5 @@ def _only_creates(record: Record, run_key: str) -> bool:
 
 
 def _named_paths(record: Record) -> list[str]:
-    names = [".", *input_names(record.needs), *(t.path for t in record.needs.targets)]
+    names = [".", *input_names(record.needs)]
     return [os.path.join(record.home.directory, name) for name in names]

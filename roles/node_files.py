@@ -6,6 +6,7 @@ The parts for workspaces, views and deliveries are imported when first needed.
 from __future__ import annotations
 
 import os
+from functools import partial
 from typing import TYPE_CHECKING, Sequence
 
 from node import remembered
@@ -106,15 +107,9 @@ class NodeFiles:
         return self._reusable
 
     def _open_way(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
-        way = self._way_for(runs, recorder)
-        key, record = runs[0]
         hold = DiskHold()
-        if record.needs.targets and record.runs[key].is_direct:
-            from node.delivery.journal import journal_of
-            from node.runs.direct_writes import DirectWrites
-
-            journal = journal_of(self._owner.config.home)
-            way = DirectWrites(way, self.runs.loop, journal, record, hold)
+        way = self._way_for(runs, recorder, hold)
+        key, record = runs[0]
         piece = record.needs.piece
         if piece is not None:
             from node.runs.piped_input import PipedInput
@@ -132,22 +127,23 @@ class NodeFiles:
             way = CallersDisks(way, runs[0], hold, self.runs)
         return way
 
-    def _way_for(self, runs: Sequence[GrantedRun], recorder: LackRecorder) -> RunWay:
+    def _way_for(
+        self, runs: Sequence[GrantedRun], recorder: LackRecorder, hold: DiskHold
+    ) -> RunWay:
         """Return the object that prepares the files of these runs, by their way."""
         key, record = runs[0]
         if not record.needs.has_workspace:
             return SharedWay(self.runs, runs[0])
         if record.runs[key].is_direct:
-            from commands.bash.written_names import written_names
-            from node.delivery.journal import journal_of
-            from node.runs.direct_way import DirectTimes, DirectWay, Naming
+            from node.runs.direct_way import DirectTimes, DirectWay
+            from roles.deliveries import direct_recorder
 
             times = self._direct_times or DirectTimes(
                 self._owner.config.home, self.deliveries().delivered_at
             )
             self._direct_times = times
-            naming = Naming(written_names, journal_of(self._owner.config.home))
-            return DirectWay(self._workspaces(), times, runs[0], recorder, naming)
+            recording = partial(direct_recorder, self._owner, record, key, hold)
+            return DirectWay(self._workspaces(), times, runs[0], recorder, recording)
         if record.needs.file(DIRECTORY_NAME) is None:
             from node.runs.plain_way import PlainWay
 
@@ -183,7 +179,7 @@ class NodeFiles:
         """Return this node's views."""
         if self._views is not None:
             return self._views
-        from node.view.caller.fetch_notes import FetchNotes
+        from node.receipts.receipt_store import store_at
         from node.view.caller.file_source import SourceSite
         from node.view.caller.kept_versions import KeptVersions
         from node.view.worker.view_keeper import ViewKeeper
@@ -195,9 +191,9 @@ class NodeFiles:
             config = self._owner.config
             site = SourceSite(
                 owner.store.contents,
-                [config.home, *cookie_places(config)],
+                [config.home, config.receipts, *cookie_places(config)],
                 KeptVersions(config.home),
-                FetchNotes(config.home),
+                store_at(config.receipts),
                 lambda path: (
                     self._deliveries.delivered_at(path) if self._deliveries else 0
                 ),

@@ -8,7 +8,6 @@ from itertools import count
 from typing import TYPE_CHECKING, Mapping
 
 from commands.following import lookup, reasons
-from commands.inputs import final_versions
 from commands.port.call import Call
 from commands.port.errors import CommandError, IdTaken, Refused, UsageError
 from commands.port.wording import amount
@@ -100,9 +99,6 @@ async def add_to_queue(
     def on_added(acked: Acked) -> None:
         if is_tied and call.is_over:
             core.delete(acked.keys)
-        ends = map(core.queue.records.get, {*acked.keys[:1], *acked.keys[-1:]})
-        for record in filter(None, ends):
-            final_versions.watch(call, record)
         outcome.resolve(acked)
 
     adding = core.add(

@@ -43,6 +43,7 @@ NUMBER, ROOT = "#", "root"  # the parts that are not taken from a value
 SIMPLE = re.compile(r"\{(#|\.|/|//|/\.|)\}")
 # The most that one shell's quoting adds to a value, and the most that it multiplies.
 QUOTING_CHARS, ESCAPED = 60, 4
+VALUE_CHARS_MAX = 4096  # of a value as the record keeps it; no path is longer
 UTF8_BYTES = 4  # of a character
 
 _PLAIN = re.compile(r"[A-Za-z0-9_@%+:./-][A-Za-z0-9_@%+:./=,-]*")
@@ -149,6 +150,11 @@ class _Hole(NamedTuple):
     slot: ValuePlaceholder
     contexts: list[_Context]  # innermost shell first
     keeps_paths: bool  # an absolute path here must stay as it was typed
+
+
+def shown_values(row: Sequence[str], is_grouped: bool) -> str:
+    """Return what the task of a row is called by."""
+    return " ".join(map(shlex.quote, row) if is_grouped else row)[:VALUE_CHARS_MAX]
 
 
 def join_words(words: Sequence[str], fields: Fields | None) -> str:

@@ -10,14 +10,11 @@ own, as if it had been added later. The files that all tasks share are read only
 
 from __future__ import annotations
 
-import os
 import time
-from contextlib import suppress
 from functools import partial
-from typing import Generator, Iterator, Mapping, Sequence, cast
+from typing import TYPE_CHECKING, Generator, Iterator, Mapping, Sequence, cast
 
 from commands.bash import compilers
-from commands.inputs import own_logs
 from commands.inputs.copy_plan import CopyPlan
 from commands.inputs.file_plan import FilePlan
 from commands.inputs.input_request import (
@@ -27,19 +24,23 @@ from commands.inputs.input_request import (
     InputRequest,
 )
 from commands.inputs.job_disks import disks_of_directory
-from commands.inputs.outside_versions import SpelledPaths
 from commands.inputs.portions import portions_of, with_disks
 from commands.inputs.surveying import ROWS_TRIED, survey_of
 from commands.port.remote_work import Json, SiteUnreachable, WorkSite
 from commands.port.wording import quoted
 from commands.software.survey import Shell
 from leoronic.shared.file_choice import Omission, Reason
-from leoronic.shared.tree import Outside, Tree, view_root
+from leoronic.shared.tree import Tree, view_root
+from node.errors import FileChanged
 from node.software.probing import find_program
 from node.workspace.snapshot import Inputs
 from records.compat import NamedTuple
+from records.digests import is_in_place
 from records.needs import File
 from records.noted_disks import Disks
+
+if TYPE_CHECKING:
+    from commands.inputs.promising import Promiser
 
 
 def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
@@ -53,12 +54,17 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
     tree = tree_of(site, request)
     first, *later = portions_of(request)
     plan = plan_for(site, tree, request, first)
-    disks = yield from _answer(site, tree, request, plan, chosen_at)
+    promiser = None
+    if request.receipts is not None and request.chosen_rows and not request.is_dry_run:
+        from commands.inputs.promising import Promiser
+
+        promiser = Promiser(site, tree, request, int(chosen_at * 1e9))
+    disks = yield from _answer(site, tree, request, plan, chosen_at, promiser)
     rows = cast("list[Sequence[str]]", request.rows)
 
     def answer(portion: range) -> Iterator[Json]:
         plan.choose(portion)
-        return _answer(site, tree, request, plan, chosen_at)
+        return _answer(site, tree, request, plan, chosen_at, promiser)
 
     if later:  # The machines' first tasks need this node's time; see growing.py.
         site.await_reader()
@@ -79,32 +85,41 @@ def tree_of(site: WorkSite, request: InputRequest) -> Tree:
 
 
 def _answer(
-    site: WorkSite, tree: Tree, request: InputRequest, plan: FilePlan, chosen_at: float
+    site: WorkSite,
+    tree: Tree,
+    request: InputRequest,
+    plan: FilePlan,
+    chosen_at: float,
+    promiser: Promiser | None,
 ) -> Generator[Json, None, Disks]:
     """Yield the replies for the portion of a plan, and return its disks."""
     shared = plan.shared_part()
     parts = list(plan.parts)
     code = plan.code()
+    survey = None
     surveys = []
     disks = (
         disks_of_directory(site, tree) if request.no_send or not request.shell else ()
     )
     if request.shell is not None:
-        surveys.append(survey_of(site, tree, request, plan, code))
-        disks = disks or surveys[0].disks
+        survey = survey_of(site, tree, request, plan, code)
+        surveys.append(survey)
+        disks = disks or survey.disks
         # With an index of the directory, a task can still get any sendable file later.
-        if surveys[0].is_listed and not request.is_dry_run:
+        if survey.is_listed and not request.is_dry_run:
             shared, *parts = (part.omitting(UNSENDABLE) for part in (shared, *parts))
         # If a program is absent, the call may be refused, so the survey goes at once.
         # Otherwise it goes with the inputs, which wakes the event loop only once.
-        if surveys[0].absent:
+        if survey.absent:
             yield surveys.pop()
     if request.is_dry_run:
         stored = _measure(site, tree, plan, shared, parts)
     else:
         stored = _store(site, plan, shared, parts, request.may_split)
+    count = len(stored.first_batch)
+    if promiser is not None:
+        promiser.promise(plan, survey, stored.versions, count)
     yield from surveys
-    has_targets = request.shell is not None and not view_root(tree.top)
     yield ChosenInputs(
         roots=tree.roots,
         shared=stored.shared,
@@ -113,18 +128,18 @@ def _answer(
         indexes=plan.indexes,
         size=stored.size,
         small_files=list(plan.nearby),
-        versions=stored.versions if request.wants_versions else {},
         variables_read={**code.variables, **plan.read_by_others},
         chosen_at=chosen_at,
         outside=plan.outside,
-        spellings=plan.spellings if request.wants_versions else SpelledPaths(),
         copies=stored.copies._replace(in_place=()),
-        logs=own_logs.logs_of(request.shell_pid),
-        targets=plan.finish_targets(site.state) if has_targets else (),
         disks=disks,
         nearby=stored.nearby,
     )
-    yield from stored.later_batches
+    for batch in stored.later_batches:
+        count += len(batch)
+        if promiser is not None:
+            promiser.promise(plan, survey, stored.versions, count)
+        yield batch
     return disks
 
 
@@ -176,7 +191,7 @@ def _measure(
     sizes = {path: tree.locate("./" + path).size for path in paths}
     return _Stored(
         shared=shared,
-        first_batch=[Inputs((), (), "")] * len(parts),
+        first_batch=[Inputs((), ())] * len(parts),
         later_batches=iter(()),
         size=sum(sizes.values()),
         versions={},
@@ -210,23 +225,19 @@ def plan_for(
     return plan
 
 
-def plain_paths(site: WorkSite, request: Json) -> Json:
-    """A remote function: map the paths that exist to their form without links.
+def first_changed(site: WorkSite, files: Json) -> Json:
+    """A remote function: return the path of a file in place that has changed, or ''.
 
-    Those outside the directory become absolute.
+    `files` has the names of some tasks' inputs, by their digests.
     """
-    directory, paths = request
-    existing = {}
-    with suppress(OSError):
-        tree = Tree(directory, site.is_protected)
-        for path in paths:
+    originals = site.contents.originals
+    for digest, name in files.items():
+        unlisted = originals.table.owned_by(digest) if digest in originals.sizes else []
+        for each in filter(is_in_place, [digest, *(r.digest for r in unlisted)]):
             try:
-                location = tree.locate(path)
-            except Outside:
-                full = os.path.join(tree.top, path)
-                if "\0" not in full and os.path.exists(full):
-                    existing[path] = os.path.realpath(full)
-            else:
-                if location.status is not None and location.path:
-                    existing[path] = location.path
-    return existing
+                originals.locate(each)
+            except FileChanged as error:
+                return name if each == digest else error.path
+            except FileNotFoundError:
+                return name
+    return ""

@@ -12,10 +12,9 @@ from typing import Iterator, Mapping
 
 from commands.inputs.job_disks import disks_of_job
 from commands.inputs.nested_calls import inherited
-from commands.port.remote_work import Json, WorkSite
+from commands.port.remote_work import WorkSite
 from commands.software.survey import Survey, keep_profile
 from leoronic.shared.tree import Tree, as_task_sees, view_root
-from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.indexing import Claims, make_index
 from node.view.directory_index import Scope, pack_index
 from node.view.places import is_within
@@ -72,9 +71,3 @@ def _may_be_written(path: str) -> bool:
     while not os.path.lexists(path):
         path = os.path.dirname(path)
     return path != "/" and os.access(path, os.W_OK)
-
-
-def changed_since_fetched(site: WorkSite, jobs: Json) -> Json:
-    """A remote function: return the files that differ from what some jobs fetched."""
-    notes = FetchNotes(site.state)
-    return {job: notes.changed(job) for job in jobs}

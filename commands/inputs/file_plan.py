@@ -10,25 +10,18 @@ import glob
 import os
 from contextlib import suppress
 from functools import partial
-from itertools import chain, filterfalse, islice
-from typing import Container, Iterable, Iterator, Mapping, Sequence
+from itertools import chain, islice
+from typing import Iterable, Iterator, Mapping, Sequence
 
 from commands.bash import compilers, syntax
 from commands.bash.known_programs import looks_like_code
 from commands.bash.mentions import Extent, Mention, Mentions, find_mentions
-from commands.bash.placeholders import Fields, RowKind, Template
-from commands.bash.scanner import MARKER
 from commands.inputs.copy_plan import CallFiles, Copying, CopyPlan, plan_copies
 from commands.inputs.input_request import GUESSED, UNLISTED, InputPart, InputRequest
 from commands.inputs.outside_paths import OutsidePaths
-from commands.inputs.outside_targets import SpelledRow, TargetCollector
-from commands.inputs.outside_versions import (
-    SpelledPaths,
-    SpellingCollector,
-    without_outputs,
-)
-from commands.inputs.row_paths import RowPaths, values_as_paths
+from commands.inputs.row_paths import RowPaths, mentions_of_map, values_as_paths
 from commands.inputs.selection import Selector
+from commands.inputs.spelled_paths import in_variables
 from commands.port.errors import UsageError, invalid_argument
 from commands.port.remote_work import WorkSite
 from commands.port.wording import quoted
@@ -42,16 +35,12 @@ from leoronic.shared.privacy import (
     is_private_umask,
 )
 from leoronic.shared.tree import Outside, Tree, view_root
-from node.software.job_setting import OF_ONE_MACHINE
 from node.view.caller.indexing import Claims, expanded, signing_key
 from node.workspace.snapshot import Snapshot
-from records.targets import OutsideTarget
 
 # A task with --after lists at most this many names to look for among the results of
 # earlier tasks. If it has more, it takes all those results.
 NAMED_MAX = 500
-# Variables that begin like this describe the run, so their values name no input.
-RUN_VARIABLES = ("LEORONIC_", "PWD", "OLDPWD", "TMP")
 INDEX_FROM_ROWS = 200  # from here on, one listing is cheaper than a lookup for each row
 _NOTHING = InputPart((), (), (), ())
 
@@ -78,8 +67,8 @@ class FilePlan:
         privacy = self.privacy if is_guarded else None
         self._selector = Selector(tree, request.commands, privacy, home, not is_lean)
         self._outside = OutsidePaths(tree, home, request.commands)
-        self._spelled = SpellingCollector(tree, home)
-        self.spellings = SpelledPaths()
+        self.shared_mentions: Sequence[Mention] = ()  # of a map's line
+        self.mentions: list[Sequence[Mention]] = []  # for each row, its own
         self._row_paths: RowPaths | None = None  # of a map
         self._reads_lists = False  # by a map's line
         self._snapshot: Snapshot | None = None
@@ -91,7 +80,6 @@ class FilePlan:
         self._has_small_files = False
         self._was_large = False  # in an earlier portion
         self._earlier_bytes = 0  # of the own files in earlier portions
-        self.targets = TargetCollector(self._spelled.outside_path)
         self._computes_names = False
         self._shared = FileChoice()
         self._shared_wanted: list[str] | None = []
@@ -110,17 +98,17 @@ class FilePlan:
 
     def choose(self, portion: range) -> None:
         """Choose the files of some rows, in place of those of the previous ones."""
-        self.targets.begin_portion(is_repeat=portion == self.portion)
         self.portion = portion
         self.parts = {}
         self.indexes = []
-        self._spelled.begin_portion()
+        self.mentions = []
         self.privacy.remember_folders()
         self._selector.begin_portion(self._shared_outside)
         self._outside.is_reading_line = True
         if self._request.no_send:
             self.parts[InputPart((), (), (), None)] = 0
             self.indexes = [0] * len(portion)
+            self.mentions = [()] * len(portion)
         else:
             self._choose_own()
         self._shared.runs_code |= self.is_lean
@@ -146,35 +134,10 @@ class FilePlan:
         """The part of all rows that the portion has."""
         return len(self.portion) / len(self._rows) if self.portion else 1.0
 
-    def finish_targets(self, state: str) -> list[Sequence[OutsideTarget]]:
-        """Return the targets of the portion by row; nothing if no row has any."""
-        is_part = len(self.portion) < len(self._request.rows)
-        has_others = self._row_paths is not None and is_part
-        later = self._later_mentions if has_others else None
-        return self.targets.finish(state, self._request.is_map, later)
-
-    def _later_mentions(self, names: Container[str] | None) -> Iterator[SpelledRow]:
-        """Yield the rows in no portion so far; with `names`, if they may have one."""
-        paths = self._row_paths
-        rows = self._request.rows
-        assert paths is not None
-        chosen = self._rows[: self.portion.stop]
-        earlier = chosen if isinstance(chosen, range) else set(chosen)
-        for index in filterfalse(earlier.__contains__, range(len(rows))):
-            row = rows[index]
-            if names is None or _may_name(paths.words(index + 1, row), row, names):
-                mentions = paths.mentions(index + 1, row)
-                yield mentions, partial(self._likely_files, mentions)
-
-    def _likely_files(self, mentions: Iterable[Mention]) -> list[str]:
-        """Return the files that `choose` would find for some mentions, or more."""
-        files = []
-        for mention in mentions:
-            with suppress(Outside):
-                is_file = mention.extent is not Extent.ENTRY and not mention.is_pattern
-                files += [self._tree.relative(mention.path)] * is_file
-                files += self._tree.glob(mention.path) if mention.is_pattern else ()
-        return [path for path in files if not path.startswith("../")]
+    @property
+    def listed(self) -> Iterable[Mention]:
+        """The paths outside the tree that the lists of files name."""
+        return self._selector.listed_outside
 
     def shared_part(self) -> InputPart:
         """Return what every task gets."""
@@ -234,24 +197,9 @@ class FilePlan:
             self._outside.add_mention(mention, is_listed=True)
         for path, text in code.texts.items():
             self._outside.add_code(path, text)
-        for mention in _in_variables(code.variables, environ):
+        for mention in in_variables(code.variables, environ):
             self._outside.add_mention(mention)
         return self._outside
-
-    def find_spellings(
-        self, code: code_variables.Code, called: list[str], environ: Mapping[str, str]
-    ) -> None:
-        """Complete `spellings`, given the programs that the line calls."""
-        self._spelled.add_shared(map(Mention, self._request.sends))
-        self._spelled.add_shared(self._selector.listed_outside)
-        texts = [without_outputs(*each) for each in code.texts.items()]
-        read = [name for name in code.variables if any(name in text for text in texts)]
-        self._spelled.add_shared(_in_variables(read, environ))
-        self.spellings = self._spelled.finish(code.texts, called, environ)
-
-    def spelled_by_rows(self) -> SpelledPaths:
-        """Return only what the rows of the portion spell out."""
-        return SpelledPaths(by_row=self._spelled.by_row)
 
     def may_use_unsent(self, has_other_code: bool) -> bool:
         """Return whether a task may use files of the directory that it is not sent."""
@@ -374,10 +322,8 @@ class FilePlan:
             self._tree.index()
         for row, mentions in self._mentions_by_row():
             self._selector.values = row
-            self._spelled.add_row(mentions.paths)
+            self.mentions.append(mentions.paths)
             part = self._part_for(mentions)
-            if not self._request.is_dry_run:
-                self.targets.add_row(mentions.paths, part.named)
             self.indexes.append(self.parts.setdefault(part, len(self.parts)))
 
     def _part_for(self, mentions: Mentions) -> InputPart:
@@ -414,23 +360,15 @@ class FilePlan:
 
     def _choose_shared(self) -> None:
         """Choose what a map's line names for all rows."""
-        request = self._request
-        variables = request.known_variables()
-        fields = Fields(request.columns, request.names, kind=RowKind(request.row_kind))
-        template = Template(request.commands[0], fields)
-        mentions = find_mentions(template.lines[0], variables)
-        varying = [each for each in mentions.paths if MARKER.search(each.path)]
-        fixed = [each for each in mentions.paths if not MARKER.search(each.path)]
-        self._note(mentions._replace(paths=fixed))
-        self._spelled.add_shared(fixed)
-        self._apply(self._shared, mentions._replace(paths=fixed))
-        self.targets.add_shared(fixed, self._shared.named)
-        wanted = None if self._shared.runs_code else self._wanted(fixed)
+        mentions, self._row_paths = mentions_of_map(self._request)
+        self.shared_mentions = mentions.paths
+        self._note(mentions)
+        self._apply(self._shared, mentions)
+        wanted = None if self._shared.runs_code else self._wanted(mentions.paths)
         if wanted is None or self._shared_wanted is None:
             self._shared_wanted = None
         else:
             self._shared_wanted += wanted
-        self._row_paths = RowPaths(template, varying)
         self._reads_lists = mentions.reads_lists
 
     def _note(self, mentions: Mentions) -> None:
@@ -471,28 +409,6 @@ class FilePlan:
             if name != "." and not name.startswith(("-", "../")):
                 names.append(name)
         return names if len(names) <= NAMED_MAX else None
-
-
-def _may_name(
-    words: Iterable[tuple[str, Mention]], row: Sequence[str], names: Container[str]
-) -> bool:
-    """Return False if no path of a row can end in one of some names."""
-    paths = [*row]
-    for path, mention in words:
-        if mention.is_pattern:
-            return True
-        paths.append(path)
-    lasts = [path.rpartition("/")[2] for path in paths]
-    return any([last in names or last in ("", ".", "..") for last in lasts])
-
-
-def _in_variables(
-    names: Iterable[str], environ: Mapping[str, str]
-) -> Iterator[Mention]:
-    """Yield the values of the variables that code reads, as paths."""
-    for name in environ.keys() & names:
-        if not OF_ONE_MACHINE.fullmatch(name) and not name.startswith(RUN_VARIABLES):
-            yield Mention(environ[name], Extent.ENTRY)
 
 
 def _part_of(choice: FileChoice, wanted: Sequence[str] | None) -> InputPart:

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Collection, Mapping, Sequence
+from typing import Mapping, Sequence
 
-from commands.bash.placeholders import RowKind
+from commands.bash.placeholders import RowKind, shown_values
 from commands.inputs.copy_plan import Copying, CopyPlan
-from commands.inputs.outside_versions import SpelledPaths
 from commands.port.remote_work import Json
 from commands.software.survey import Shell
 from leoronic.shared.file_choice import Omission, Reason
@@ -16,12 +15,33 @@ from node.workspace.snapshot import Inputs
 from records.compat import NamedTuple
 from records.needs import File, Layer
 from records.noted_disks import Disks, parse_disks
-from records.targets import OutsideTarget, Sharing
 
 # The Snakemake plugin sets these two variables with --env.
 UNLISTED = "leoronic_unlisted"  # a path that the tasks are not to see
 GUESSED = "leoronic_guessed"  # how many of the last --send options are its guesses
 UNSENDABLE = [reason for reason in Reason if not reason.can_be_sent]
+
+
+class ReceiptTerms(NamedTuple):
+    """What the receipts of a map's tasks are stored under, and with; see Basis."""
+
+    line: str = ""  # these two as in a Ticket
+    basis: str = ""
+    command: str = ""
+    meaning: str = ""
+    is_list: bool = True
+    is_grouped: bool = False
+    keys: Mapping[str, str] = {}  # by the number of a row, unless its value will do
+    sources: Sequence[str] = ()  # see Values
+    checked_ns: int = 0
+    earlier: str = ""  # for a retry: the basis that has the command
+    # For the tasks that a release without receipts has run:
+    logs: Sequence[str] = ()
+    ended_ns: int = 0
+
+    def key_of(self, row: int, values: Sequence[str]) -> str:
+        """Return the key of a row's receipt."""
+        return self.keys.get(str(row)) or shown_values(values, self.is_grouped)
 
 
 class InputRequest(NamedTuple):
@@ -45,7 +65,6 @@ class InputRequest(NamedTuple):
     has_after: bool = False
     chain_began_ns: int = NUMBER_MAX  # when the first of the earlier tasks was added
     is_dry_run: bool = False
-    wants_versions: bool = False
     may_split: bool = False  # whether there may be several portions and batches
     shell: Shell | None = None  # None: the tasks have their nodes' software, as it is
     staged: str = ""  # the folder in which a pool has put its own choice
@@ -55,6 +74,7 @@ class InputRequest(NamedTuple):
     trusts_views: bool = False  # whether the tasks can do without weaker ways
     shell_pid: str = ""  # of a map's caller; see own_logs.py
     only: Sequence[int] | None = None  # the rows that get tasks, unless all do
+    receipts: ReceiptTerms | None = None  # for the tasks of a map
 
     @property
     def chosen_rows(self) -> Sequence[int]:
@@ -93,15 +113,10 @@ class ChosenInputs(NamedTuple):
     indexes: Sequence[int]  # for each row, into `parts` and `inputs`
     size: int  # of all files, in bytes
     small_files: Sequence[str]  # stored only because the command runs code
-    versions: Mapping[str, str]  # by path, if the request asked for them
     variables_read: Mapping[str, str]  # variable -> a sent file whose code reads it
     chosen_at: float  # by the wall clock of the caller's machine
     outside: Sequence[str]  # directories outside that the command may write to
-    spellings: SpelledPaths = SpelledPaths()  # if the request asked for versions
     copies: CopyPlan = CopyPlan()  # without the paths that are in place
-    logs: Sequence[str] = ()  # the files to which the call's own output goes
-    targets: Sequence[Sequence[OutsideTarget]] = ()  # by row, if any row has some
-    outside_results: Collection[str] = ()  # the paths of those that are results
     disks: Disks = ()
     nearby: File | None = None  # see Needs
 
@@ -109,16 +124,6 @@ class ChosenInputs(NamedTuple):
 def parse_reply(fields: Json) -> ChosenInputs:
     """Read ChosenInputs from their JSON form."""
     reply = ChosenInputs(*fields)
-    reply = reply._replace(spellings=SpelledPaths(*reply.spellings))
-    targets = [
-        tuple(
-            OutsideTarget(path, Sharing(sharing), is_old)
-            for path, sharing, is_old in row
-        )
-        for row in reply.targets
-    ]
-    results = {each.path for row in targets for each in row if each.is_result}
-    reply = reply._replace(targets=targets, outside_results=results)
     reply = reply._replace(
         copies=CopyPlan(*reply.copies), disks=parse_disks(reply.disks)
     )

@@ -105,30 +105,6 @@ def examine_disks(site: WorkSite, disks: Json) -> Json:
     ]
 
 
-def is_former_source(site: WorkSite, request: Json) -> Json:
-    """A remote function: return whether only a map's earlier values led to a disk.
-
-    That is so for yesterday's memory card. Each earlier task is given by its values and
-    its targets; a target beside a value is taken to follow from it.
-    """
-    noted, directory, command, values, earlier = request
-    disk = parse_disk(noted)
-
-    def on_disk(words: Iterable[str]) -> list[str]:
-        paths = (os.path.realpath(os.path.join(directory, word)) for word in words)
-        return list(filter(disk.has, paths))
-
-    if on_disk([".", *values]) or os.path.basename(disk.point) in command:
-        return False
-    had_values = False
-    for old_values, targets in earlier:
-        folders = list(map(os.path.dirname, on_disk(old_values)))
-        had_values |= bool(folders)
-        if not all(places.is_within_any(each, folders) for each in on_disk(targets)):
-            return False
-    return had_values
-
-
 def _has_files(folder: str) -> bool:
     with suppress(OSError), os.scandir(folder) as names:
         return any(names)

@@ -17,7 +17,6 @@ class Recipe(NamedTuple):
     sends: Sequence[str]
     files: Sequence[str]
     is_grouped: bool = False  # The task's value is several, quoted as for bash.
-    logs: Sequence[str] = ()  # the absolute paths to which its map's own output went
 
     def encode(self) -> tuple[str, ...]:
         """Return the form that `Workspace.recipe` holds."""
@@ -25,7 +24,6 @@ class Recipe(NamedTuple):
             "no-send" if self.no_send else "send",
             *(f"send={path}" for path in self.sends),
             *(f"file={path}" for path in self.files[:FILES_MAX]),
-            *(f"log={path}" for path in self.logs),
         ]
         if self.is_grouped:
             words.append("grouped")
@@ -49,14 +47,7 @@ def recipe_of(needs: Needs) -> Recipe | None:
         sends,
         [v for key, v in pairs if key == "file"],
         "grouped" in words,
-        logs_in(needs),
     )
-
-
-def logs_in(needs: Needs) -> list[str]:
-    """Return `Recipe.logs`, without reading the rest."""
-    words = needs.workspace.recipe if needs.workspace else ()
-    return [word[len("log=") :] for word in words if word.startswith("log=")]
 
 
 def input_names(needs: Needs) -> Sequence[str]:

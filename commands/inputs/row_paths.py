@@ -6,9 +6,10 @@ import glob
 import re
 from typing import Sequence
 
-from commands.bash.mentions import Extent, Mention
-from commands.bash.placeholders import Template
+from commands.bash.mentions import Extent, Mention, Mentions, find_mentions
+from commands.bash.placeholders import Fields, RowKind, Template
 from commands.bash.scanner import MARKER
+from commands.inputs.input_request import InputRequest
 
 
 def values_as_paths(row: Sequence[str], known: Sequence[Mention] = ()) -> list[Mention]:
@@ -51,3 +52,13 @@ class RowPaths:
         bound = {Mention(p, *m[1:]): None for p, m in self.words(number, row) if p}
         paths = list(bound)
         return paths + values_as_paths(row, paths)
+
+
+def mentions_of_map(request: InputRequest) -> tuple[Mentions, RowPaths]:
+    """Return what a map's line names for all rows, and what for each."""
+    fields = Fields(request.columns, request.names, kind=RowKind(request.row_kind))
+    template = Template(request.commands[0], fields)
+    mentions = find_mentions(template.lines[0], request.known_variables())
+    varying = [each for each in mentions.paths if MARKER.search(each.path)]
+    fixed = [each for each in mentions.paths if not MARKER.search(each.path)]
+    return mentions._replace(paths=fixed), RowPaths(template, varying)

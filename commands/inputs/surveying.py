@@ -13,7 +13,6 @@ from commands.inputs.directory_listing import with_index
 from commands.inputs.file_plan import FilePlan
 from commands.inputs.input_request import UNLISTED, InputPart, InputRequest
 from commands.inputs.outside_paths import OutsidePaths
-from commands.inputs.outside_versions import note_versions
 from commands.inputs.secret_use import small_texts, with_secrets
 from commands.port.remote_work import WorkSite
 from commands.port.wording import quoted
@@ -86,14 +85,8 @@ def survey_of(
         if not (request.can_mount and submitter.serves_views):
             claims = claims._replace(entries_max=VIEWLESS_ENTRIES_MAX)
     claims = claims._replace(keeps_names=stores and site.serves_views)
-    survey = with_index(
-        survey._replace(submitter=submitter), site, tree, claims, environ, stores
-    )
-    if request.is_map or request.other_values:  # A later map may continue this one.
-        plan.find_spellings(code, [name for name, _ in submitter.builds], environ)
-        if stores:
-            note_versions(site.state, survey.submitter.listed_us, plan.spellings)
-    return survey
+    survey = survey._replace(submitter=submitter)
+    return with_index(survey, site, tree, claims, environ, stores)
 
 
 def _large_folders(parts: Sequence[InputPart]) -> set[str]:

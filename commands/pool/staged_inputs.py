@@ -54,7 +54,7 @@ def store_staged(site: WorkSite, fields: Json) -> Iterator[Json]:
     yield survey
     indexes = [0] * len(request.rows)
     yield ChosenInputs(
-        tree.roots, shared, [own], inputs, indexes, 0, (), {}, {}, chosen_at, ()
+        tree.roots, shared, [own], inputs, indexes, 0, (), {}, chosen_at, ()
     )
 
 

@@ -31,7 +31,7 @@ from records.digests import is_in_place
 from records.needs import File
 
 if TYPE_CHECKING:
-    from commands.port.call import Call
+    from commands.port.call import Call, CallContext
     from commands.port.role import Role
     from node.contents.content_store import ContentStore
     from node.view.directory_index import ParentTask
@@ -51,6 +51,7 @@ class WorkSite(NamedTuple):
     system: str
     site: str = ""  # see Offer
     state: str = ""  # its state directory
+    receipts: str = ""  # the folder of those
     serves_views: bool = False
     parent_at: Callable[[str], ParentTask | None] = lambda root: None  # by view_root
     # For a generator that runs on its caller's node: wait until a reply is wanted.
@@ -82,6 +83,7 @@ def _site_of(role: Role) -> WorkSite:
         system=offer["system"],
         site=offer["site"],
         state=config.home,
+        receipts=config.receipts,
         serves_views=config.view,
         parent_at=parent_at,
     )
@@ -142,12 +144,13 @@ def _unreachable(why: object) -> SiteUnreachable:
 
 
 async def run_on(
-    call: Call, node: str, function: RemoteFunction, request: Json
+    call: Call | CallContext, node: str, function: RemoteFunction, request: Json
 ) -> Json:
     """Run a remote function on a node ('' is this one) and return its reply."""
     data = json.dumps(request).encode("ascii")
     if not node:
-        return _decode(await call.in_thread(perform, function, call.role, data))
+        role = call.role
+        return _decode(await role.loop.in_thread(perform, function, role, data))
     stream = call.role.streams.open(node, Service.INPUTS, NEVER, job=function.__name__)
     with closing(stream):
         stream.end(data)

@@ -25,7 +25,7 @@ from commands.setup.remote_boot import SYSTEMCTL
 from commands.setup.remote_home import FOLDER, STEP, WORK, Invitation
 from node import program
 from node.config import homes
-from node.disk import discard
+from node.disk import discard, discard_folder
 from node.errors import words
 from node.state import state_directory
 from node.update import UpdateError, switching
@@ -41,7 +41,7 @@ PACKAGE_UNIT = "/usr/lib/systemd/user/leoronic.service"
 STATE_NAME = re.compile(  # as in docs/developers/storage.md
     r"format(-1-.*)?|lock|unused|control|restarting|update|log(\.old)?|queue|files"
     r"|(outputs|delivered)\.db(-\w+)?|versions|views|view\.key|notify|runs|ballast"
-    r"|leoronic-stubs-.*"
+    r"|receipts|direct|leoronic-stubs-.*"
 )
 MARKED_LINES_NAME = "leoronic-marked-lines.sh"
 
@@ -124,7 +124,8 @@ def _own_states() -> list[str]:
 
 
 def _all_states() -> list[str]:
-    return sorted(filter(os.path.isdir, glob.glob(glob.escape(STATES) + "/*")))
+    found = filter(os.path.isdir, glob.glob(glob.escape(STATES) + "/*"))
+    return sorted(path for path in found if not path.endswith("-" + homes.RECEIPTS))
 
 
 def _is_used(state: str) -> bool:
@@ -187,6 +188,8 @@ def _remove_all(
     if os.path.isdir(_discarded_state()):
         _remove_tree(_discarded_state())
     kept = [note for state in states for note in _remove_state(state)]
+    for state in states:
+        discard_folder(homes.receipts_for(state, os.path.dirname(STATES), False))
     discard(join_settings.path_in(FOLDER))
     if is_shared:
         notes = [f"other machines use {STATES}, so the program and the cookie stay"]

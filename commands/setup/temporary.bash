@@ -2,7 +2,7 @@
 # Part of the script `leoronic`: a temporary node, so that `run` and `map` work on a machine that has never had one.
 #
 # The node listens on loopback only, looks for no peers, and keeps its cookie and state in one temporary folder. It is
-# stopped, and the folder is removed, however the script ends.
+# stopped, and the folder is removed, however the script ends. Only its receipts stay (node/config/homes.py).
 
 TEMPORARY='' # the folder
 PORT_ATTEMPTS=100
@@ -54,7 +54,7 @@ launch_temporary_node() {
 	done
 	mkdir "$TEMPORARY/work" && cd "$TEMPORARY/work" || return 111
 	LEORONIC_HOME=$LEORONIC_HOME LEORONIC_COOKIE_FILE=$TEMPORARY/cookie LEORONIC_PYTHON=$PYTHON \
-		LEORONIC_ADDRESS=127.0.0.1 LEORONIC_PORT=$port LEORONIC_DISCOVERY=off LEORONIC_PEERS='' \
+		LEORONIC_ADDRESS=127.0.0.1 LEORONIC_PORT=$port LEORONIC_DISCOVERY=off LEORONIC_PEERS='' leoronic__temporary=1 \
 		"$BASH" "$PROGRAM/leoronic" --background
 }
 

@@ -17,16 +17,15 @@ from commands.inputs.choosing import choose_in_batches
 from commands.inputs.chosen_files import InputReading
 from commands.inputs.input_request import ChosenInputs
 from commands.inputs.recipe import FILES_MAX, Recipe
+from commands.inputs.variables import check_unsent
 from commands.port.call import Call
 from commands.port.columns import cut
-from commands.port.errors import UsageError
 from commands.port.remote_work import RemoteGenerator
 from commands.software.native_flags import PROCESSOR
 from commands.software.survey import Shell, Survey
 from commands.submit import machine_check
 from commands.submit.preparing import PreparedCall, fill, prepare, template_of
 from commands.submit.values import Values
-from commands.submit.variables import check_unsent
 from node.workspace.snapshot import OWN_PATHS_MAX
 from records.compat import NamedTuple
 from records.needs import (
@@ -39,7 +38,7 @@ from records.needs import (
 )
 from records.record import NewTask
 from records.submitter import GIVEN_NAME, Submitter
-from records.targets import OutsideTarget
+from records.tickets import Ticket
 from records.ways import asks_for_nodes_programs
 
 TEMPLATE_CHARS_MAX = 1000  # of a map's command, as it is kept for display
@@ -120,6 +119,7 @@ class Builder:
         self._reading = reading
         self._given = self._model = model
         self._rows = request.chosen_rows
+        self._terms = prepared.terms
         self._recipe = Recipe(request.no_send, request.sends, (), values.is_grouped)
         self._from_options = from_options
         self._surveyed: Survey | None = None  # without its files and its time
@@ -255,11 +255,13 @@ class Builder:
             needs = needs._replace(typed=typed)
         if self._values.pieces:
             needs = _with_piece(needs, self._values.pieces[row])
-        if self.reply.targets:
-            needs = _with_targets(needs, self.reply.targets[place])
+        terms = self._terms
+        if terms.line:
+            ticket = Ticket(terms.line, terms.basis, terms.keys.get(str(row), ""))
+            needs = needs._replace(ticket=str(ticket))
         value = self._values.shown(row)
         task = NewTask(command, needs, home=self._model.home, value=value)
-        if row == 0 and self._values.fields is not None:
+        if row == self._rows[0] and self._values.fields is not None:
             task = task._replace(template=cut(self._values.command, TEMPLATE_CHARS_MAX))
         return task
 
@@ -332,16 +334,6 @@ def _with_piece(needs: Needs, piece: File) -> Needs:
     )
 
 
-def _with_targets(needs: Needs, targets: Sequence[OutsideTarget]) -> Needs:
-    """Leave them out if the record would be too large; a task runs without them."""
-    fuller = needs._replace(targets=tuple(targets))
-    try:
-        fields.check_needs(fuller)
-    except UsageError:
-        return needs
-    return fuller
-
-
 def with_ties_of_build(
     call: Call, command: str, needs: Needs, submitter: Submitter, survey: Survey
 ) -> Submitter:
@@ -379,7 +371,7 @@ def with_inputs(needs: Needs, recipe: Recipe, reply: ChosenInputs, index: int) -
         layers=stored.layers,
         named=named,
         withheld=tuple(each.path for each in omitted if each.is_named)[:WITHHELD_MAX],
-        recipe=recipe._replace(files=names, logs=reply.logs).encode(),
+        recipe=recipe._replace(files=names).encode(),
     )
     files = [file for file in needs.files if file.digest == workspace.stdin][:1]
     files += [file for file in needs.files if file.name in (*PROFILE_NAMES, GIVEN_NAME)]
@@ -393,10 +385,6 @@ def with_inputs(needs: Needs, recipe: Recipe, reply: ChosenInputs, index: int) -
         disks=reply.disks,
         nearby=reply.nearby,
     )
-    if needs.targets:  # It is a retry.
-        results = reply.outside_results
-        targets = (t._replace(is_result=t.path in results) for t in needs.targets)
-        needs = needs._replace(targets=tuple(targets))
     if not index or len(part.paths) + len(part.omitted) > OWN_PATHS_MAX:
         fields.check_needs(needs)  # for its message; the queue checks every task
     return needs

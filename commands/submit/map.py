@@ -14,21 +14,31 @@ from commands.following import causes, lookup, uncollected
 from commands.following.printing import BOTH
 from commands.following.summary import Summary
 from commands.following.task_list import TaskList
-from commands.inputs import final_versions
+from commands.inputs.ended_tasks import ended_tasks
 from commands.inputs.recipe import recipe_of
 from commands.port.call import Call
 from commands.port.errors import UsageError
-from commands.port.wording import counted, listed
-from commands.submit import building, growing, pipepart, resuming, values
+from commands.port.wording import counted
+from commands.submit import (
+    asking_receipts,
+    building,
+    earlier_jobs,
+    growing,
+    pipepart,
+    resuming,
+    values,
+)
 from commands.submit.building import BuiltTasks
+from commands.submit.earlier_jobs import EarlierTasks
 from commands.submit.notifying import Notification
 from commands.submit.preparing import PreparedCall, home_of, prepare
-from commands.submit.resuming import Continuation, EarlierTasks
+from commands.submit.resuming import Continuation, Continuing
 from commands.submit.steps import announce, announce_left_out, print_dry_run
 from commands.tasks import wait
 from commands.tasks.redelivery import prepare_to_continue
-from node.contents.delivery_notes import backup_in
-from records.record import UNFINISHED, Label, Record, State
+from node.receipts.skipping import Verdict
+from records.needs import Needs
+from records.record import UNFINISHED, Label, NewTask, Record, State
 
 
 @lists_options("map", besides="run")
@@ -60,17 +70,16 @@ async def map_(call: Call) -> int:
     home = home_of(call, options)
     prefix = building.name_prefix(sweep.command, home)
     earlier = await _earlier_tasks(call, options, prefix, home)
-    if "--dry-run" not in options:
-        await prepare_to_continue(call, earlier.tasks, sweep.command, sweep.rows)
-    prepared = await prepare(call, options, sweep)
-    sweep, built, continuation = await _build(call, options, prepared, earlier)
+    prepared = (await prepare(call, options, sweep)).with_rows(sweep.rows)
+    prepared, continuation = await _continue(call, options, prepared, earlier)
+    count = len(prepared.values.rows)
+    built = await _build(call, options, prepared, continuation)
     try:
         continuation, label = await _choose_job(
-            call, options, sweep, continuation, prefix
+            call, options, prepared.values, continuation, prefix
         )
         del earlier, sweep, prepared
-        rows = enumerate(built.rows[: len(built.tasks)])
-        places = [place for place, row in rows if row not in continuation.reused]
+        places = range(len(built.tasks))
         if places:
             await announce(call, built)
             pipepart.announce_pieces(call, built.tasks)
@@ -79,11 +88,10 @@ async def map_(call: Call) -> int:
             return 0
         if places and "--no-wait" in options:
             announce_left_out(call, built, Label(label).name)
-        del places
         is_leaving = any(each in options for each in ("--notify", "--no-wait", "--at"))
-        with resuming.attending(call), _staying(call, label, not is_leaving):
+        with earlier_jobs.attending(call), _staying(call, label, not is_leaving):
             return await _run_job(
-                call, options, built, continuation, label, notification
+                call, options, built, continuation, label, count, notification
             )
     finally:
         if built.rest is not None:
@@ -103,7 +111,7 @@ def _staying(call: Call, label: str, is_staying: bool) -> Iterator[None]:
 
 
 def _resumes(options: Options) -> bool:
-    return "--resume" in options or "--remake" in options
+    return any(each in options for each in ("--resume", "--remake", "--skip-missing"))
 
 
 def _check_halt(call: Call, options: Options, count: int) -> None:
@@ -126,34 +134,48 @@ async def _earlier_tasks(
     if not resumes and ("--no-wait" in options or "--dry-run" in options):
         return EarlierTasks(lookup.listing(call))
     name = options.name or prefix
-    return await resuming.earlier_tasks(
+    return await earlier_jobs.earlier_tasks(
         call, name, not options.name, home, only_interrupted=not resumes
     )
 
 
-async def _build(
+async def _continue(
     call: Call, options: Options, prepared: PreparedCall, earlier: EarlierTasks
-) -> tuple[values.Values, BuiltTasks, Continuation]:
-    """Make the tasks, and compare them with earlier ones.
-
-    If groups have converted values among others, do so again without the former.
-    """
-    sweep = prepared.values
-    may_split = "--no-wait" not in options and "--dry-run" not in options
-    prepared = prepared._replace(request=prepared.request._replace(may_split=may_split))
-    if not earlier.tasks:
-        built = await building.build_prepared(call, prepared)
-        return sweep, built, Continuation(earlier.tasks, {}, {})
-    reruns_missing = "--remake" in options or "--resume" not in options
-    built, first = await resuming.continue_from(call, earlier, prepared, reruns_missing)
-    if not first.surplus:
-        return sweep, built, first
-    rows = (
-        [value for value in row if value not in first.surplus] for row in sweep.rows
+) -> tuple[PreparedCall, Continuation]:
+    """Decide which rows run. Converted values leave the groups that have others."""
+    earlier = await earlier_jobs.without_other_cuts(call, earlier, prepared.values)
+    if not (earlier.tasks or _resumes(options)):
+        return prepared, Continuation(earlier.tasks, outdated=earlier.outdated)
+    how = Continuing(
+        _resumes(options), "--skip-missing" in options, "--no-wait" not in options
     )
+    if "--dry-run" not in options:
+        left = await prepare_to_continue(call, earlier.tasks, prepared.request)
+        how = how._replace(left_disks=left)
+    first = await resuming.continue_from(call, earlier, prepared, how)
+    mixed = [finding for finding in first.judgement.findings if finding.surplus]
+    if not mixed:
+        return prepared, first
+    surplus = {value for finding in mixed for value in finding.surplus}
+    rows = ([v for v in row if v not in surplus] for row in prepared.values.rows)
     prepared = prepared.with_rows(list(filter(None, rows)))
-    sweep, built, rest = await _build(call, options, prepared, earlier)
-    return sweep, built, rest._replace(converted=first.converted, jobs=first.jobs)
+    rest = await resuming.continue_from(call, earlier, prepared, how)
+    rest.judgement.findings.extend(mixed)  # for the messages
+    return prepared, rest._replace(jobs={*first.jobs, *rest.jobs})
+
+
+async def _build(
+    call: Call, options: Options, prepared: PreparedCall, continuation: Continuation
+) -> BuiltTasks:
+    """Make the tasks of the rows that run; of a long map, only the first."""
+    is_whole = "--no-wait" in options or "--dry-run" in options or continuation.replaced
+    runs = continuation.runs
+    request = prepared.request._replace(
+        may_split=not is_whole,
+        only=None if runs is None or len(runs) == len(prepared.values.rows) else runs,
+        receipts=prepared.terms._replace(checked_ns=continuation.judgement.checked_ns),
+    )
+    return await building.build_prepared(call, prepared._replace(request=request))
 
 
 async def _choose_job(
@@ -168,28 +190,29 @@ async def _choose_job(
     Return how its rows relate to the earlier tasks, and the label for new tasks.
     """
     resumes = _resumes(options)
-    afresh = Continuation(lookup.listing(call), {}, {}, jobs=continuation.jobs)
     for job in map(Label, continuation.stale):
         call.err(
             f"the interrupted job {job.name} has ended, so this is a new one. "
             f"For the earlier output, see: leoronic_get_output {job.name}"
         )
     uncollected.set_collected(call, continuation.stale, True)
-    _explain_conversions(call, continuation, options)
+    findings = continuation.judgement.findings
+    asking_receipts.tell_damage(call, continuation.judgement)
+    remedy = "repeat it after its end, without --resume"
+    asking_receipts.tell_conversions(call, findings, remedy)
     _warn_of_outdated(call, continuation.outdated)
+    is_known = any(each.verdict is not Verdict.UNKNOWN for each in findings)
     if continuation.reused or (resumes and continuation.replaced):
         label = continuation.earlier[0].label
         _explain_continuation(call, label.name, continuation, options)
-        await resuming.warn_of_regrouping(call, continuation.earlier, sweep)
-        _count_unknown(call, continuation, options, len(sweep.rows))
+        await earlier_jobs.warn_of_regrouping(call, continuation.earlier, sweep)
         return continuation, str(label)
-    if resumes and sweep.rows:
-        call.err(
-            "there is no earlier job of this line to resume, so all values run. "
-            + _forgetting(call)
-        )
+    if is_known and resumes:
+        _explain_continuation(call, "", continuation, options)
+    elif resumes and sweep.rows:
+        call.err("there is no earlier job of this line to resume, so all values run")
     name = options.name or building.new_name(call, prefix)
-    return afresh, building.label_for(call, name)
+    return continuation._replace(replaced={}), building.label_for(call, name)
 
 
 async def _run_job(
@@ -198,14 +221,15 @@ async def _run_job(
     built: BuiltTasks,
     continuation: Continuation,
     label: str,
+    count: int,
     notification: Notification,
 ) -> int:
     """Add the tasks that are needed, and wait for the whole job."""
     reused = continuation.reused
-    count = len(reused) + sum(row not in reused for row in built.rows)
     is_portion = built.is_portion
     name = Label(label).name
     new = await resuming.new_tasks(call, built, continuation, label)
+    new = new or _stand_in(options, continuation, label)
     built.tasks.clear()
     waits = "--no-wait" not in options
     added = lookup.listing(call)
@@ -223,7 +247,7 @@ async def _run_job(
             added = await growing.add_while_reading(call, new, built.rest, notification)
             if is_portion:
                 growing.announce_totals(call, built.rest.totals, built.stdin_bytes)
-        if waits and count:
+        if waits and (new or reused):
             whole = built.rest.totals if built.rest and is_portion else built.reply
             in_place = whole.copies.in_place_bytes or "--pipepart" in options
             was_in_place = reused and earlier[0].needs.reads_in_place
@@ -237,9 +261,9 @@ async def _run_job(
             call.line(name)
         if count and call.tags_lines:
             call.err(f"for the tagged output, see: leoronic_get_output --tag {name}")
-        return 1 if _spoiled(continuation) else 0
+        return 1 if continuation.is_refused else 0
     # Earlier successes are silent when resuming. Attaching prints the whole output.
-    records = _in_order(call, count, continuation, added, _resumes(options))
+    records = _in_order(call, continuation, added, _resumes(options))
     keys = list(added.keys)
     keys += [earlier.keys[index] for index in (*reused.values(), *replaced.values())]
     job = added[0].label if added else Label(label)
@@ -247,9 +271,17 @@ async def _run_job(
     if built.rest is not None:
         built.rest.close()
     code = await _finish_map(call, records, [job, *jobs], count, keys, built)
-    await final_versions.await_noted(call, job)
     await notification.report()
-    return code
+    return code or int(continuation.is_refused)
+
+
+def _stand_in(
+    options: Options, continuation: Continuation, label: str
+) -> list[NewTask]:
+    """Return an empty task if all rows are skipped, and a script may need the job."""
+    is_named = bool(options.name) or "--no-wait" in options
+    has_no_task = continuation.judgement.findings and not continuation.reused
+    return [NewTask(":", Needs(), label=label)] if is_named and has_no_task else []
 
 
 async def resume_map(
@@ -298,6 +330,7 @@ async def _finish_map(
     facts = {"name": name, "count": count, "is_tagged": call.tags_lines}
     call.bookmark.ends_as("map", lambda: facts)
     problems = await wait.attend(call, records, BOTH, summary=summary)
+    await ended_tasks(call.control).flush()
     call.forget(keys)
     uncollected.set_collected(call, labels, True)
     code = await causes.report_failures(call, problems)
@@ -326,11 +359,7 @@ def _name_groups(call: Call, problems: TaskList, count: int) -> None:
 
 
 def _in_order(
-    call: Call,
-    count: int,
-    continuation: Continuation,
-    added: TaskList,
-    skips_done: bool,
+    call: Call, continuation: Continuation, added: TaskList, skips_done: bool
 ) -> TaskList:
     """Return the records to wait for, in the order of their rows."""
     earlier = continuation.earlier
@@ -339,7 +368,7 @@ def _in_order(
         return added
     new = iter(range(len(added)))
     records = lookup.listing(call)
-    for row in range(count):
+    for row in sorted([*reused, *(continuation.runs or ())]):
         if row not in reused:
             records.add_from(added, [next(new)])
             continue
@@ -361,60 +390,8 @@ def _warn_of_outdated(call: Call, records: Sequence[Record]) -> None:
         )
 
 
-def _count_unknown(
-    call: Call, continuation: Continuation, options: Options, count: int
-) -> None:
-    """Say how many rows have no earlier task. Any of them may have had one once."""
-    known = len(continuation.reused) + len(continuation.replaced)
-    unknown = count - known - len(continuation.outdated)
-    if unknown > 0:
-        why = f". {_forgetting(call)}" if call.core.queue.purged.intervals else ""
-        rows = counted(unknown, _unit(options))
-        call.err(f"running {rows} with no earlier run on record{why}")
-
-
 def _unit(options: Options) -> str:
     return "task" if "--max-args" in options or "--pipepart" in options else "value"
-
-
-def _forgetting(call: Call) -> str:
-    return (
-        "Finished tasks are forgotten after leoronic_clean, "
-        f"and beyond the latest {call.core.queue.keep:,}"
-    )
-
-
-def _spoiled(continuation: Continuation) -> list[str]:
-    """Return the files of values that are the results of failed tasks."""
-    head = continuation.earlier.head
-    return [p for p, i in continuation.converted.items() if head(i)[2] is State.FAILED]
-
-
-def _explain_conversions(
-    call: Call, continuation: Continuation, options: Options
-) -> None:
-    """Tell the user which files the line is not run on a second time."""
-    spoiled = _spoiled(continuation)
-    whole = sorted(continuation.converted.keys() - spoiled)
-    if whole:
-        given = [each for each in ("--resume", "--remake") if each in options]
-        call.err(
-            f"this line has already replaced {listed(whole, 3)}, and does not run on "
-            "its own results. For that, repeat it after its end, without "
-            + (" and ".join(given) or "--resume")
-        )
-    for path in spoiled[: causes.CAUSES_SHOWN]:
-        record = continuation.earlier[continuation.converted[path]]
-        backup = backup_in(record.brought, path)
-        is_direct = path[0] == "/" or record.touched()
-        if is_direct and backup not in record.brought:
-            backup = "your own backup"
-        call.err(
-            f"{path} is the partial result of a failed task, so it is not run again. "
-            f"Restore it from {backup}, also before a retry"
-        )
-    if len(spoiled) > causes.CAUSES_SHOWN:
-        call.err(f"the same holds for {listed(spoiled[causes.CAUSES_SHOWN :], 3)}")
 
 
 def _explain_continuation(
@@ -423,39 +400,22 @@ def _explain_continuation(
     """Tell the user which earlier tasks the map attaches to or skips."""
     resumes = _resumes(options)
     unit = _unit(options)
+    findings = continuation.judgement.findings
     reused = continuation.reused.values()
-    states = [continuation.earlier.head(index)[2] for index in reused]
-    done = states.count(State.DONE)
-    running = sum(state in UNFINISHED for state in states)
+    running = sum(continuation.earlier.head(i)[2] in UNFINISHED for i in reused)
+    skipped = Verdict.CURRENT, Verdict.CONVERTED
+    done = (
+        sum(each.verdict in skipped and not each.surplus for each in findings) - running
+    )
     if not resumes or running:
-        unfinished = counted(running)
-        call.err(f"attaching to {name}: {done} done, {unfinished} unfinished")
+        call.err(f"attaching to {name}: {done} done, {counted(running)} unfinished")
     if resumes and done:
-        call.err(
-            f"skipping {counted(done, unit)} that succeeded before. "
-            f"For the output, see: leoronic_get_output {name}"
-        )
-    if continuation.repeated:
-        path = next(filter(None, continuation.repeated), "")
-        why = f"{path} changed" if path else "an option, variable or input may differ"
-        count = counted(len(continuation.repeated), unit)
-        call.err(f"running {count} again, because {why}")
-    _explain_missing(call, continuation)
-
-
-def _explain_missing(call: Call, continuation: Continuation) -> None:
-    """Name the earlier results that are gone, and say what becomes of them."""
-    if continuation.remade:
-        call.err(f"making again what is missing: {listed(continuation.remade, 3)}")
-    if continuation.missing:
-        them = "them" if continuation.missing[1:] else "it"
-        call.err(f"{_gone(continuation.missing)}. To make {them} again, add: --remake")
-    if continuation.irreplaceable:
-        call.err(
-            f"{_gone(continuation.irreplaceable)}. A value whose file was replaced "
-            "runs again only if you restore that file"
-        )
-
-
-def _gone(names: Sequence[str]) -> str:
-    return f"{listed(names, 3)} {'are' if names[1:] else 'is'} no longer here"
+        output = f". For the output, see: leoronic_get_output {name}" if reused else ""
+        call.err(f"skipping {counted(done, unit)} that succeeded before{output}")
+    asking_receipts.tell_repeats(call, findings, unit)
+    unknown = sum(
+        findings[row].verdict is Verdict.UNKNOWN and row not in continuation.replaced
+        for row in continuation.runs or ()
+    )
+    if unknown:
+        call.err(f"running {counted(unknown, unit)} with no earlier run on record")

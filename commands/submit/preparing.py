@@ -11,14 +11,15 @@ from commands.adding import fields
 from commands.adding.options import Options
 from commands.bash.placeholders import Fields, PlaceholderError, RowKind, Template
 from commands.inputs.copy_plan import Copying
-from commands.inputs.input_request import InputRequest
+from commands.inputs.input_request import InputRequest, ReceiptTerms
+from commands.inputs.receipt_terms import terms_of
+from commands.inputs.variables import describe_shell
 from commands.port.call import Call
 from commands.port.errors import UsageError, invalid_argument
 from commands.port.wording import quoted
 from commands.software.survey import Shell
 from commands.submit import machine_check, stdin
 from commands.submit.values import Row, Values
-from commands.submit.variables import describe_shell
 from leoronic.shared.task_options import PROGRAMS_VARIABLE, PROGRAMS_WORDS
 from records.compat import NamedTuple
 from records.needs import Needs, Workspace
@@ -46,12 +47,19 @@ class PreparedCall(NamedTuple):
     model: NewTask  # without a command, a submitter and the chosen files
     from_options: Submitter | None  # the part of the submitter that the options decide
 
+    @property
+    def terms(self) -> ReceiptTerms:
+        """Those of its request, if its tasks get receipts."""
+        return self.request.receipts or ReceiptTerms()
+
     def with_rows(self, rows: Sequence[Row]) -> PreparedCall:
-        """Return the same call with other values."""
-        return self._replace(
-            values=self.values._replace(rows=rows),
-            request=self.request._replace(rows=rows),
-        )
+        """Return a map with these values, whose tasks get receipts."""
+        values = self.values._replace(rows=rows)
+        request = self.request._replace(rows=rows)
+        needs = self.model.needs._replace(submitter=self.from_options)
+        terms = terms_of(request, needs, values.pieces)._replace(sources=values.sources)
+        request = request._replace(receipts=terms)
+        return self._replace(values=values, request=request)
 
 
 def home_of(call: Call, options: Options) -> str:

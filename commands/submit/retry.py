@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from contextlib import suppress
 from typing import Iterable, Mapping, Sequence
 
 from cluster.scheduling.jobs.halting import is_halted, mark_for_call
@@ -11,26 +12,31 @@ from commands.following import causes, lookup
 from commands.following.awaited_disks import job_word, waiting_message
 from commands.following.lookup import values_of
 from commands.following.task_list import TaskList
-from commands.inputs import chosen_files, report
+from commands.inputs import chosen_files, report, stored_successes
+from commands.inputs.choosing import first_changed
+from commands.inputs.continued_rows import Finding
 from commands.inputs.copy_plan import Copying
-from commands.inputs.history import History
-from commands.inputs.input_request import InputRequest
+from commands.inputs.ended_tasks import ended_tasks
+from commands.inputs.input_request import InputRequest, ReceiptTerms
+from commands.inputs.receipt_terms import meaning_of, new_basis
 from commands.inputs.recipe import Recipe, recipe_of
+from commands.inputs.stored_shell import given_variables, node_with_files, stored_shell
 from commands.port import remote_work
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import Refused, UsageError
 from commands.port.remote_work import SiteUnreachable
-from commands.port.wording import counted, listed
-from commands.software.survey import Shell
-from commands.submit import building, machine_check, variables
+from commands.port.wording import counted
+from commands.submit import asking_receipts, building, machine_check
 from commands.tasks.redelivery import DiskStates, deliver_again
-from node.software import profile
+from node.receipts.receipt import short_name
+from node.receipts.skipping import REFUSED, REPLACING
 from records.compat import NamedTuple
 from records.digests import is_in_place
 from records.ended import INPUT_CHANGED
 from records.needs import File, Needs, Workspace
 from records.record import UNFINISHED, NewTask, Record, State
 from records.submitter import GIVEN_NAME, VARIABLES_NAME, Submitter
+from records.tickets import Ticket, read_ticket
 
 WORDS_MAX = 3  # in the advice; a wait without any covers all that the shell has added
 _UNSUCCESSFUL = State.FAILED, State.DELETED
@@ -48,9 +54,10 @@ class _Group(NamedTuple):
     submitter: Submitter | None
     variables: File | None
     is_grouped: bool  # see Recipe
+    line: str  # see Ticket
 
 
-async def retry(call: Call) -> None:
+async def retry(call: Call) -> int:
     """leoronic_retry [--same-files] ID|NAME...|all: run tasks again; print the ids.
 
     A NAME means the failed tasks of that job, and all means every failed task that
@@ -59,7 +66,8 @@ async def retry(call: Call) -> None:
     count as failed.
 
     Tasks of leoronic_run, leoronic_map and leoronic_add get their input files as
-    they are now, so a script that you have fixed is used.
+    they are now, so a script that you have fixed is used. A task of a map is not
+    repeated on a file that it has already replaced.
 
     Results that could not be delivered are tried again, and their tasks are not
     repeated. If another disk is mounted in place of the job's, it is accepted.
@@ -71,9 +79,15 @@ async def retry(call: Call) -> None:
     disks = DiskStates(call)
     repaired = await _repair(call, named, disks)
     records = await (_chosen(call, named, repaired) if named else _all_failed(call))
+    checked: dict[str, int] = {}
+    held = await _held_back(call, records, checked)
+    records = [record for record in records if record.key not in held]
+    code = int(any(finding.verdict in REFUSED for finding in held.values()))
     readable = await _with_disks(call, records, disks)
     await _check_pieces(call, records)
-    renewed = {} if "same-files" in options else await _read_inputs(call, readable)
+    renewed = (
+        {} if "same-files" in options else await _read_inputs(call, readable, checked)
+    )
     await _check_in_place(call, [r for r in records if r.key not in renewed])
     tasks = []
     mark = mark_for_call(call.core.queue)
@@ -86,8 +100,8 @@ async def retry(call: Call) -> None:
         task = NewTask(record.command, needs, home=record.home, value=record.value)
         tasks.append(enqueue.as_retry(call.core, task, record))
         await call.checkpoint()
-    if repaired and not tasks:
-        return
+    if (repaired or held) and not tasks:
+        return code
     next_step = _next_step(tasks, records)  # Adding empties the list.
     await enqueue.add_and_print_ids(call, tasks)
     if call.caller.is_terminal(2) or any(record.label for record in records):
@@ -97,6 +111,57 @@ async def retry(call: Call) -> None:
         if State.FAILED in lookup.newest_tries(call, keys).states():
             job = records[0].label.name
             call.err(f"that was one task. For its job's others: leoronic_retry {job}")
+    return code
+
+
+def _ticket_of(call: Call, record: Record) -> Ticket:
+    """Return the ticket of a map's task, with the key of its row."""
+    if stored_successes.is_old(record):
+        old = stored_successes.as_stored(call, record)
+        return Ticket(
+            short_name(old.command), stored_successes.basis_of(record), old.key
+        )
+    line, basis, key = read_ticket(record.needs.ticket)
+    return Ticket(line, basis, key or record.value)
+
+
+async def _held_back(
+    call: Call, records: list[Record], checked: dict[str, int]
+) -> dict[str, Finding]:
+    """Return the tasks that would run on their own results, by key, and say so.
+
+    `checked` gets the time of the question for each home.
+    """
+    old = filter(stored_successes.is_old, records)
+    await stored_successes.adopt(
+        call, (stored_successes.as_stored(call, r) for r in old)
+    )
+    await ended_tasks(call.control).flush()
+    groups: dict[tuple[str, str], list[Record]] = defaultdict(list)
+    for record in records:
+        groups[record.home, _ticket_of(call, record).line].append(record)
+    held: dict[str, Finding] = {}
+    for (home, line), group in groups.items():
+        keys = {str(row): _ticket_of(call, r).key for row, r in enumerate(group)}
+        request = InputRequest(
+            group[0].home.directory,
+            commands=(),
+            rows=list(map(values_of, group)),
+            receipts=ReceiptTerms(line, keys=keys),
+        )
+        node = node_with_files(call, group[0])
+        with suppress(SiteUnreachable):  # Its stored inputs are used then.
+            if line:
+                judgement = await asking_receipts.judge(call, node, request, {}, True)
+                asking_receipts.tell_damage(call, judgement)
+                checked[home] = judgement.checked_ns
+                pairs = zip(group, judgement.findings)
+                held.update((r.key, f) for r, f in pairs if f.verdict in REPLACING)
+    asking_receipts.tell_conversions(call, [*held.values()], "type the map again")
+    for record in records:
+        if record.key in held and held[record.key].verdict not in REFUSED:
+            call.line(record.shown)  # A script may wait for the printed id.
+    return held
 
 
 async def _repair(call: Call, named: list[TaskList], disks: DiskStates) -> set[str]:
@@ -225,8 +290,6 @@ async def _refuse_changed(
         names = by_node[caller.node_id if caller else record.home.node]
         names.update((file.digest, file.name) for file in files)
     for node, names in by_node.items():
-        from commands.inputs.versions_in_place import first_changed
-
         there = "" if node == call.core.me.node_id else node
         path = await remote_work.run_on(call, there, first_changed, names)
         if path:
@@ -247,7 +310,9 @@ async def _stored_needs(call: Call, record: Record) -> Needs:
     return record.needs
 
 
-async def _read_inputs(call: Call, records: list[Record]) -> dict[str, Needs]:
+async def _read_inputs(
+    call: Call, records: list[Record], checked: Mapping[str, int]
+) -> dict[str, Needs]:
     """Return new needs, by key, for the tasks whose directory can be read."""
     groups: dict[_Group, list[Record]] = defaultdict(list)
     for record in records:
@@ -266,26 +331,26 @@ async def _read_inputs(call: Call, records: list[Record]) -> dict[str, Needs]:
                 submitter=submitter,
                 variables=record.needs.file(VARIABLES_NAME),
                 is_grouped=recipe.is_grouped,
+                line=_ticket_of(call, record).line,
             )
             groups[group].append(record)
     renewed: dict[str, Needs] = {}
-    changed: dict[str, None] = {}
     for group, members in groups.items():
         try:
-            changed.update(dict.fromkeys(await _renew(call, group, members, renewed)))
+            renewed.update(
+                await _renew(call, group, members, checked.get(group.home, 0))
+            )
         except (SiteUnreachable, UsageError) as error:
             call.err(f"using the stored input files of {members[0].shown}: {error}")
-    if changed:
-        call.err(f"using the current version of {listed(list(changed))}")
     return renewed
 
 
 async def _renew(
-    call: Call, group: _Group, records: list[Record], renewed: dict[str, Needs]
-) -> list[str]:
-    """Put the new needs of some tasks into `renewed`; return the changed files."""
+    call: Call, group: _Group, records: list[Record], checked_ns: int
+) -> dict[str, Needs]:
+    """Return the new needs of some tasks, by key."""
     queue = call.core.queue
-    node = _node_with_files(call, records[0])
+    node = node_with_files(call, records[0])
     is_map = any(record.value for record in records)
     keys = queue.labels.get(group.label, ()) if is_map else ()
     other_values = list({r.needs.piece.name for r in records if r.needs.piece})
@@ -293,19 +358,28 @@ async def _renew(
         other_values += values_of(record)
         await call.checkpoint()
     earlier = call.core.chains.ancestry(records[0].needs.after)
+    tickets = [_ticket_of(call, record) for record in records]
+    terms = ReceiptTerms(
+        line=group.line,
+        basis=new_basis(),
+        meaning=meaning_of(records[0].needs, group.no_send, group.sends),
+        keys={str(row): ticket.key for row, ticket in enumerate(tickets)},
+        checked_ns=checked_ns,
+        earlier=tickets[0].basis,
+    )
     request = InputRequest(
         directory=records[0].home.directory,
         commands=[record.command for record in records],
         rows=list(map(values_of, records)),
         sends=group.sends,
         no_send=group.no_send,
-        variables=await _given_variables(call, group),
+        variables=await given_variables(call, records[0]),
         other_values=other_values,
         has_after=any(record.needs.after for record in records),
         chain_began_ns=earlier.began_ns,
-        wants_versions=True,
+        receipts=terms if group.line else None,
         can_mount=await machine_check.can_mount(call, node),
-        shell=await _stored_shell(call, group, records[0]),
+        shell=await stored_shell(call, records[0]),
         umask=(records[0].needs.workspace or Workspace()).umask,
         copying=_copying(records),
     )
@@ -322,38 +396,22 @@ async def _renew(
             direct_seen=earlier.direct_seen,
             serves_views=now.serves_views and submitter.serves_views,
         )
-    history = History(call, node)
-    history.use(reply)
     recipe = Recipe(group.no_send, group.sends, (), group.is_grouped)
-    changed: list[str] = []
-    for record, index in zip(records, reply.indexes):
+    renewed = {}
+    for record, index, ticket in zip(records, reply.indexes, tickets):
         needs = record.needs
+        if group.line:
+            key = "" if ticket.key == record.value else ticket.key
+            needs = needs._replace(ticket=str(Ticket(group.line, terms.basis, key)))
         if submitter is not None and survey is not None:
             needs = building.with_profile(needs, submitter, survey)
         renewed[record.key] = building.with_inputs(needs, recipe, reply, index)
-        changed += await history.changes(record, index) or ()
         await call.checkpoint()
     if any(omission.is_named for omission in report.omissions(reply)):
         call.err(report.summary(reply))
     if reply.copies.in_place_bytes:
         call.err(report.copy_note(reply.copies))
-    return changed
-
-
-def _node_with_files(call: Call, record: Record) -> str:
-    """Return the node that has a task's directory; '' for this one."""
-    core = call.core
-    node = record.home.node
-    caller = core.scheduler.caller_of(record)
-    if caller and node not in core.members.present.values():
-        node = caller.node_id  # A ghost has a new id after each start.
-    return "" if node == core.me.node_id else node
-
-
-async def _given_variables(call: Call, group: _Group) -> Mapping[str, str]:
-    if group.given:
-        return await _stored_values(call, group.given)
-    return dict(text.split("=", 1) for text in group.env)
+    return renewed
 
 
 def _copying(records: list[Record]) -> Copying:
@@ -362,26 +420,3 @@ def _copying(records: list[Record]) -> Copying:
         if needs._replace(files=others).reads_in_place:
             return Copying.NEVER
     return Copying.ALWAYS
-
-
-async def _stored_shell(call: Call, group: _Group, record: Record) -> Shell | None:
-    """Return the shell that added some tasks, as far as it was stored."""
-    file = group.variables
-    if group.submitter is None:
-        return None
-    shell = Shell(staying=group.submitter.staying)
-    if file is None:
-        return shell
-    values = await _stored_values(call, file)
-    referred = variables.referred_by(record.command, values)
-    return shell._replace(variables=values, referred=referred)
-
-
-async def _stored_values(call: Call, file: File) -> Mapping[str, str]:
-    path = await call.role.files.find(file.digest, file.size, "", True)
-    try:
-        if not isinstance(path, str):
-            raise OSError
-        return (await call.in_thread(profile.read_variables, path)).values
-    except (OSError, ValueError):
-        raise SiteUnreachable("its variables are no longer stored") from None

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from functools import partial, reduce
 from hashlib import sha256
 from itertools import product, takewhile
@@ -15,11 +14,13 @@ from commands.adding.fields import check_command, check_count, check_line_count
 from commands.adding.options import Options
 from commands.bash.placeholders import (
     SIMPLE,
+    VALUE_CHARS_MAX,
     Fields,
     PlaceholderError,
     RowKind,
     Template,
     join_words,
+    shown_values,
 )
 from commands.port import other_tools, remote_work
 from commands.port.call import Call
@@ -37,7 +38,6 @@ TABLE_OPTIONS = ("--separator", "--header", "--no-header")
 PIECE_OPTIONS = ("--block", "--record-lines", "--record-start", "--header-lines")
 POSITIONS_MAX = 99  # {1}, {2} and so on, with --max-args
 PROBED_MAX = 100  # values that are looked up on the disk, to settle their line ends
-VALUE_CHARS_MAX = 4096  # of a value as the record keeps it; no path is longer
 _POSITION = re.compile(r"(?<![$\\])\{([1-9][0-9]?)[./]{0,2}\}")
 _IN_WORKSPACE = re.compile(r"(?:^|/)\.leoronic-[0-9a-f]{12}(?:/|$)")
 _OWN_DASHES = (
@@ -67,10 +67,7 @@ class Values(NamedTuple):
         """Return what the task of a row is called by."""
         if self.pieces:
             return f"piece {row + 1}"
-        words = self.rows[row]
-        return " ".join(map(shlex.quote, words) if self.is_grouped else words)[
-            :VALUE_CHARS_MAX
-        ]
+        return shown_values(self.rows[row], self.is_grouped)
 
 
 def single(options: Options) -> Values:

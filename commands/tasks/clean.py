@@ -11,8 +11,13 @@ from typing import TYPE_CHECKING
 from commands.following import lookup, reasons
 from commands.following.lookup import Match, title
 from commands.following.unread_outputs import unread_tasks
+from commands.inputs import stored_successes
+from commands.inputs.continued_rows import remove_receipts
+from commands.inputs.ended_tasks import ended_tasks
 from commands.inputs.version_sweeps import sweep
+from commands.port import remote_work
 from commands.port.call import ANY_NUMBER, Call
+from commands.port.errors import UsageError
 from commands.port.wording import counted
 from commands.tasks.del_task import matches, not_durable
 from node.futures import spawn
@@ -34,10 +39,16 @@ async def clean(call: Call) -> int:
     waiting for its success, if its results have not been delivered, or if a
     running command has yet to print its output.
 
-    --force   remove tasks even if their results or output have not arrived
+    The receipts by which --resume skips values stay.
+
+    --force      remove tasks even if their results or output have not arrived
+    --receipts   remove no task, but this machine's receipts whose files are gone
     """
     core = call.core
-    options, words = call.parse(0, ANY_NUMBER, "force")
+    options, words = call.parse(0, ANY_NUMBER, "force", "receipts")
+    await ended_tasks(call.control).flush()
+    if "receipts" in options:
+        return await _clean_receipts(call, words)
     problems: list[str] = []
     is_all = words in ([], ["all"])
     by_id: set[str] = set()
@@ -49,6 +60,7 @@ async def clean(call: Call) -> int:
     if "force" not in options:
         keys = await _without_watched(call, await _without_unread(call, keys))
     keys = list(dict.fromkeys(keys))
+    await stored_successes.adopt_among(call, set(keys))
     for start in range(0, len(keys), TOGETHER):
         await call.checkpoint()
         removed = []
@@ -65,6 +77,16 @@ async def clean(call: Call) -> int:
         spawn(sweep(call.control, ghost.writer))
     await sweep(call.control, core.me.node_id)
     return reasons.report(call, problems, "all")
+
+
+async def _clean_receipts(call: Call, words: list[str]) -> int:
+    if words:
+        raise UsageError("--receipts takes no task or job")
+    core = call.core
+    is_busy = bool(core.scheduler.unfinished or core.deliveries.away)
+    count = await remote_work.run_on(call, call.ghost, remove_receipts, is_busy)
+    call.err(f"removed the receipts of {counted(count)}")
+    return 0
 
 
 def _all_tries(core: Core, matches: list[Match]) -> tuple[list[str], set[str]]:

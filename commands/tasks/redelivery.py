@@ -5,14 +5,15 @@ A delivery is repeated by clearing its error. Its home then treats it like a new
 
 from __future__ import annotations
 
-from typing import Iterable, Sequence
+from typing import Iterable
 
 from cluster.disk_waits import PATIENCE_S
 from commands.following import lookup
 from commands.following.awaited_disks import LOOK_S, waiting_message
-from commands.following.lookup import values_of
 from commands.following.task_list import TaskList
-from commands.inputs.job_disks import examine_disks, is_former_source
+from commands.inputs.continued_rows import leads_to_disk
+from commands.inputs.input_request import InputRequest
+from commands.inputs.job_disks import examine_disks
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import Refused
@@ -99,12 +100,13 @@ async def deliver_again(call: Call, keys: Iterable[str]) -> list[Record]:
 
 
 async def prepare_to_continue(
-    call: Call, earlier: TaskList, command: str, rows: Sequence[Sequence[str]]
-) -> None:
+    call: Call, earlier: TaskList, request: InputRequest
+) -> list[NotedDisk]:
     """Wait for the disks of a map's earlier tasks, and bring their results home.
 
     Without them, inputs would seem to have changed and results to be missing, and new
-    tasks would write beneath a mount point.
+    tasks would write beneath a mount point. Returns the absent disks that the map no
+    longer uses.
     """
     until = call.core.now + PATIENCE_S
     has_told = False
@@ -112,9 +114,13 @@ async def prepare_to_continue(
     while earlier:
         absent = await DiskStates(call).absent(earlier[0])
         for disk in absent.keys() - is_needed.keys():
-            is_needed[disk] = await _is_still_needed(call, disk, earlier, command, rows)
+            is_needed[disk] = await remote_work.run_on(
+                call, call.ghost, leads_to_disk, (request, disk)
+            )
             if not is_needed[disk]:
-                call.err(f"{absent[disk]}, but only earlier values were on it")
+                call.err(
+                    f"{absent[disk]}, but only earlier values or results were on it"
+                )
         absence = next((absent[disk] for disk in absent if is_needed[disk]), "")
         if not absence:
             break
@@ -127,20 +133,4 @@ async def prepare_to_continue(
             call.err(waiting_message(earlier[0], absence))
         await call.sleep(LOOK_S)
     await deliver_again(call, earlier.keys)
-
-
-async def _is_still_needed(
-    call: Call,
-    disk: NotedDisk,
-    earlier: TaskList,
-    command: str,
-    rows: Sequence[Sequence[str]],
-) -> bool:
-    tasks = []
-    for record in earlier:
-        targets = [each.path for each in record.needs.targets if disk.has(each.path)]
-        tasks.append((values_of(record), targets))
-        await call.checkpoint()
-    values = [value for row in rows for value in row]
-    request = [disk, call.cwd, command, values, tasks]
-    return not await remote_work.run_on(call, call.ghost, is_former_source, request)
+    return [disk for disk in is_needed if not is_needed[disk]]

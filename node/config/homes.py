@@ -8,6 +8,7 @@ machine takes the next number. `leoronic__find_home`, in bash, finds the same on
     ~/.leoronic/3d1219c7          the comrade's
     ~/.leoronic/3d1219c7-ghost1   a ghost's on that machine; -ghost2 is the next one's
     ~/.leoronic/3d1219c7-2        the comrade's on a clone
+    ~/.leoronic/3d1219c7-receipts not a state directory, but what those have in common
     ~/.leoronic/HOSTNAME          the comrade's in format 1; also HOSTNAME-ghost1, ...
 
 This module only reads.
@@ -27,6 +28,7 @@ CARDS = "/sys/class/net"  # missing in some chroots
 MACHINE_ID_CHARS = 8  # enough to tell apart the machines that share a home directory
 HOMES_MAX = 99  # ghosts on one machine, or clones
 LOCK_NAME = "lock"  # in a state directory: flocked while a node uses it
+RECEIPTS = "receipts"
 PERMANENT = "0"  # the kernel's addr_assign_type for an address that came with the card
 
 
@@ -43,6 +45,14 @@ def default_home(user_home: str, role: str) -> str:
         candidates = [first] + [f"{first}-{number}" for number in range(2, HOMES_MAX)]
         free = (home for home in candidates if not _is_used_by_another_machine(home))
     return next(free, first)  # If none is free, opening it reports who has it.
+
+
+def receipts_for(home: str, user_home: str, is_temporary: bool) -> str:
+    """Return the folder of a node's receipts. Nodes with default homes share one."""
+    parent = os.path.join(user_home, ".leoronic")
+    if user_home and (is_temporary or os.path.dirname(home) == parent):
+        return os.path.join(parent, f"{machine_id()}-{RECEIPTS}")
+    return os.path.join(home, RECEIPTS)
 
 
 def former_homes(user_home: str, hostname: str, role: str) -> tuple[str, ...]:

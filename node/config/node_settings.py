@@ -94,6 +94,7 @@ class Settings(NamedTuple):
     workspaces: str  # the same, unless workspace_folder.py has chosen another
     hostname: str  # one word
     user_home: str  # '' if this user has none
+    receipts: str  # their folder
     former_homes: tuple[str, ...]  # default state directories of an earlier release
     given: Mapping[str, str]  # what the environment sets, without LEORONIC_
 
@@ -124,8 +125,9 @@ def read_settings(
         text = "LEORONIC_HOME is this directory, where tasks run; choose another one"
         raise Misuse(text)
     address = read("ADDRESS", _address)
+    state = home or homes.default_home(user_home, role)
     return Settings(
-        home=home or homes.default_home(user_home, role),
+        home=state,
         address=address,
         port=read("PORT", _number(1, 65535)),
         peers=read("PEERS", _addresses),
@@ -149,6 +151,7 @@ def read_settings(
         workspaces=directory,
         hostname=hostname,
         user_home=user_home,
+        receipts=homes.receipts_for(state, user_home, "leoronic__temporary" in environ),
         former_homes=() if home else homes.former_homes(user_home, hostname, role),
         given={name: text for name, text in texts.items() if text},
     )

@@ -47,6 +47,11 @@ def parse_served(version: str) -> tuple[Stamp, SeenBytes]:
     return Stamp._make(map(int, words[:count])), SeenBytes(" ".join(words[count:]))
 
 
+def was_read(version: str) -> bool:
+    """Return whether a view has served any bytes of a file with such a version."""
+    return len(version.split()) > 1 + len(Stamp._fields)
+
+
 def has_unsent_version(version: str, path: str, status: os.stat_result) -> bool:
     """Return whether a file is known to be as a task saw it. Raises OSError."""
     if version.startswith(PREFIX):

@@ -9,7 +9,7 @@ import os
 import stat
 import time
 from contextlib import suppress
-from typing import Callable
+from typing import Callable, Collection
 
 from leoronic.shared.tree import as_task_sees
 from node.contents import confinement, permissions, sqlite_files
@@ -53,6 +53,7 @@ class Arrival:
         self.notes = list(manifest.notes)
         self.problems = list(manifest.problems)
         self.disks = DiskHold()  # those of its Staging
+        self.has_departed = False  # see `note_departure`
         self.is_whole = True  # false once an entry has been left out
         # What an interrupted delivery of this run has placed, by path in the result.
         self.earlier = site.journal.of_run(origin.run) if overwrite else {}
@@ -62,6 +63,7 @@ class Arrival:
         self.changed_folders: set[str] = set()  # to be synced
         self._creation_limits: dict[str, int] = {}  # by directory
         self.is_cache: Callable[[str], bool] = is_cache  # for a path in the result
+        self.edited: Collection[str] = ()  # earlier results that the user has edited
         self.skew_ns: int | None = None  # of a file server's clock against ours
 
     @property
@@ -220,6 +222,7 @@ class Arrival:
 
         If the task has promised those and succeeded, its call fails.
         """
+        self.has_departed = True
         is_problem = self.overwrite and self.origin.is_exact and self.origin.succeeded
         (self.problems if is_problem else self.notes).append(note)
 

@@ -25,6 +25,7 @@ from node.contents.unsent_versions import has_unsent_version
 from node.delivery.journal import Journal
 from node.delivery.writers import Writers
 from node.disk import PathLocks
+from node.receipts.receipt_store import ReceiptStore
 from node.view.caller.kept_versions import KeptVersions
 from records.digests import is_in_place
 
@@ -38,10 +39,12 @@ class DeliverySite:
         protected: Protected,
         contents: ContentStore,
         kept: KeptVersions | None = None,
+        receipts: ReceiptStore | None = None,
     ) -> None:
         self.journal = journal
         self.protected = protected
         self.kept = kept
+        self.receipts = receipts
         self.contents = contents
         self.writers = Writers()
         # It keeps other deliveries, as to a parent directory, away from one path.

@@ -156,6 +156,8 @@ class Chooser:
         if is_base:
             entry = entry._replace(base=occupant.version)
         action = decide(entry, occupant, arrival.origin, arrival.is_trusted)
+        if action is Action.REPLACE and full in arrival.edited:
+            return Action.BACK_UP
         if action is Action.YIELD_TO_USER and was_interrupted(staged.temporary):
             return Action.BACK_UP  # The change is our own, but perhaps not all of it.
         replaces_link = stat.S_ISLNK(status.st_mode) and entry.kind is Kind.FILE

@@ -3,8 +3,7 @@
 It lets a later result replace an earlier one without a backup, tells tasks' results
 apart from the user's edits, and makes an interrupted delivery safe to repeat.
 
-It also has the status of the results that direct runs have made, and says which tasks
-have appended to which files (appends.py).
+It also says which tasks have appended to which files (appends.py).
 
 A row is believed only while the file still has the row's version. Losing the journal
 destroys nothing: more files count as the user's, and those are never overwritten
@@ -16,13 +15,11 @@ from __future__ import annotations
 
 import os
 import sqlite3
-import stat
 import threading
 from contextlib import suppress
 from enum import Enum
 from typing import Callable, Sequence, TypeVar, cast
 
-from leoronic.shared import file_status
 from node.disk import no_space, sync
 from records.compat import NamedTuple
 
@@ -40,9 +37,7 @@ SETUP = """
         number INTEGER PRIMARY KEY, path BLOB UNIQUE, entry BLOB, note BLOB,
         version, size, provenance, run, task, task_order, job, time_ns);
     CREATE INDEX IF NOT EXISTS by_run ON delivered (run);
-    CREATE TABLE IF NOT EXISTS outside (
-        number INTEGER PRIMARY KEY, path BLOB UNIQUE,
-        size, modified_ns, changed_ns, inode);
+    DROP TABLE IF EXISTS outside;
     CREATE TABLE IF NOT EXISTS appends (number INTEGER PRIMARY KEY, name UNIQUE);
     DROP TABLE IF EXISTS starts;
     DROP TABLE IF EXISTS partials;
@@ -120,38 +115,9 @@ class Journal:
 
     def _prune(self) -> None:
         if self._added % PRUNE_EVERY == 0:
-            for table in "delivered", "outside", "appends":
+            for table in "delivered", "appends":
                 self._query(PRUNE.format(table), [ROWS_MAX], tuple)
         self._added += 1
-
-    def note_outside_result(self, path: str, status: os.stat_result) -> None:
-        """Record the status of a file that a task has left without a delivery."""
-        name = os.fsencode(path)
-        self._query("DELETE FROM delivered WHERE path = ?", [name], tuple)
-        values = [name, *file_status.stamp_of(status).reduced()]
-        self._query("REPLACE INTO outside VALUES (NULL, ?, ?, ?, ?, ?)", values, tuple)
-        self._prune()
-
-    def is_outside_result(self, path: str) -> bool:
-        """Return whether a file seems to be as a task has left it. Reads no bytes."""
-        try:
-            status = os.lstat(path)
-        except OSError:
-            return False
-        delivered = self.at(path)
-        if delivered is not None:
-            has_size = stat.S_ISREG(status.st_mode) and status.st_size == delivered.size
-            is_written = file_status.is_written_since(status, delivered.time_ns)
-            return has_size and not is_written
-        query = "SELECT * FROM outside WHERE path = ?"
-        rows = self._query(query, [os.fsencode(path)], tuple)
-        stamps = (file_status.Stamp._make(row[2:]) for row in rows)
-        return any(file_status.may_skip(stamp, status) for stamp in stamps)
-
-    def was_outside_result(self, path: str) -> bool:
-        """Return whether a task has once left a file at such a path."""
-        query = "SELECT number FROM outside WHERE path = ?"
-        return bool(self._query(query, [os.fsencode(path)], tuple) or self.at(path))
 
     def has_appended(self, name: str) -> bool:
         """Return whether `note_appended` has recorded a name."""

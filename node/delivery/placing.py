@@ -3,12 +3,13 @@
 1. Create the directories (directories.py), and write every file under a temporary name.
 2. Sync those files, so that a power cut leaves none empty under its real name.
 3. If the result cannot arrive whole and a direct run may replace it, stop here.
+   Otherwise write its receipt ahead (node/receipts/recording.py).
 4. Change each repository as a whole, or not at all (repository_change.py).
 5. For each other file, decide (examining.py), write the journal, then rename or append
    (appends.py). A file that is in use or has hard links may be written into instead
    (in_place.py).
 6. Sync the directories, and only then carry out or report the removals (removals.py).
-7. Sync again. Only then does the result count as delivered.
+7. Complete the receipt, and sync again. Only then does the result count as delivered.
 
 A renamed file is under its name whole or not at all. After a crash at any point,
 placing the result again completes it without duplicating such a file. A
@@ -58,6 +59,7 @@ from node.delivery.staging import ContentUnavailable, EqualInput, StagedEntry, S
 from node.delivery.syncing import sync_all
 from node.disk import discard
 from node.errors import words
+from node.receipts.recording import Recorder, change_of
 from records.ended import RESULT_CHANGED
 
 SKEW_NS = 3 * 10**9  # A file's time that is further off comes from another clock.
@@ -77,7 +79,9 @@ class ResultPlacement:
         origin: Origin,
         overwrite: bool,
         is_cache: Callable[[str], bool] | None = None,
+        recorder: Recorder | None = None,
     ) -> None:
+        self._recorder = recorder
         manifest = manifest if overwrite else set_apart(manifest, top)
         self._arrival = arrival = Arrival(site, top, manifest, origin, overwrite)
         arrival.is_cache = is_cache or arrival.is_cache
@@ -110,6 +114,7 @@ class ResultPlacement:
         arrival = self._arrival
         manifest = self._arrival.manifest
         arrival.disks = staging.disks
+        self._prepare_receipt()
         changes = self._repository_changes()
         apart = {path for change in changes for path in change.entries}
         entries = [
@@ -127,6 +132,9 @@ class ResultPlacement:
         self._times = self._local_times()
         if arrival.may_be_void and not self.problems:
             self._check(staged, entries, changes, staging)
+        unsynced = self._recorder.expect() if self._recorder else ()
+        if unsynced:
+            yield unsynced
         entries += self._commit_all(staged, changes, staging)
         if any(entry.kind is Kind.REMOVED for entry in entries):
             yield set(arrival.changed_folders)
@@ -135,7 +143,27 @@ class ResultPlacement:
                 self._move(each, staging)
         self._finish(entries)
         self._note_lists(entries)
-        yield arrival.changed_folders
+        is_whole = not (self.problems or arrival.has_departed)
+        unsynced = self._recorder.finish(is_whole) if self._recorder else ()
+        yield {*arrival.changed_folders, *unsynced}
+
+    def _prepare_receipt(self) -> None:
+        """Raises RunIsVoid or OSError if the run may have converted a file twice."""
+        arrival, recorder = self._arrival, self._recorder
+        if recorder is None:
+            return
+        origin = arrival.origin
+        changes = {
+            arrival.at(path): change_of(entry)
+            for path, entry in arrival.manifest.entries.items()
+            if not (arrival.is_cache(path) or (entry.base and origin.only_creates))
+            if origin.mirror or entry.kind is not Kind.REMOVED
+        }
+        arrival.edited = recorder.edited(changes)
+        recorder.classify(changes)
+        obstacle = "" if arrival.earlier else recorder.obstacle()
+        if obstacle:
+            raise RunIsVoid(obstacle) if arrival.may_be_void else OSError(obstacle)
 
     def _commit_all(
         self,
@@ -180,6 +208,8 @@ class ResultPlacement:
                 for change in changes:
                     change.check()
         except RunIsVoid:
+            if self._recorder is not None:
+                self._recorder.note_common()
             self._arrival.disks.try_out()  # An unreadable file looks like another.
             staging.remove_all()
             for folder in self._directories.created():

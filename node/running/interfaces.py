@@ -9,7 +9,6 @@ from records.compat import NamedTuple, Protocol
 from records.ended import Lack, Void
 from records.needs import File
 from records.record import Record
-from records.targets import Touched
 from records.ways import Way
 
 UNMOUNTED = "its view could not be mounted"
@@ -181,8 +180,6 @@ class CollectedRun(NamedTuple):
     is_untraced: bool = False  # see Detail
     is_covered: bool = False  # see Detail
     whole: tuple[str, ...] | None = None  # see Detail
-    wrote: str = ""  # see Detail
-    touched: tuple[Touched, ...] = ()  # see Detail
     remarks: Sequence[str] = ()  # for its stderr, since no delivery would tell of them
     removed_bytes: int | None = None  # the size of the files that it removes, if any
 

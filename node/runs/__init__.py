@@ -16,7 +16,6 @@ A way is a part that is passed in (`RunWay` in node/running/interfaces.py):
 
 piped_input.py adds a piece of a file to any of these, as standard input, and
 unsent_input.py notices a run that reads an input which was not sent.
-direct_writes.py notices what a direct run writes outside its directory.
 undelivered.py voids a run that may have moved a file to where nothing is collected.
 callers_disks.py voids a run if one of those disks goes away or fills up.
 questions.py judges the connections and the locks of a run.

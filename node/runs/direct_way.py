@@ -3,7 +3,7 @@
 Nothing is laid out or collected, so nothing can be undone: the run is never repeated
 (verdicts.py). It must not begin if the user has changed one of its stored inputs since
 the add, because a local bash would have had the earlier version. What it does to
-those, and to the other files that its line names, is recorded for --resume.
+those, and to the other files that its line names, is recorded in its receipt.
 """
 
 from __future__ import annotations
@@ -13,22 +13,26 @@ import os
 import threading
 import time
 from contextlib import suppress
-from itertools import islice
-from stat import S_ISDIR
 from typing import Callable, Iterator, Sequence
 
 from leoronic.shared.file_status import (
     TICK_S,
+    Stamp,
     has_size_and_time,
+    has_stamp,
     is_touched_since,
     is_written_since,
     stamp_of,
 )
 from leoronic.shared.tree import view_root
 from node.contents import sqlite_files
+from node.contents.delivery_notes import BACKED_UP, abridged
 from node.contents.disk_presence import is_full
 from node.contents.filesystem import status_of
 from node.contents.manifest import Entry, Kind
+from node.contents.spelling import BACKUP, free_names
+from node.disk import discard, sync
+from node.receipts.recording import Recorder
 from node.running.interfaces import (
     CollectedRun,
     FinishedRun,
@@ -36,17 +40,13 @@ from node.running.interfaces import (
     LackRecorder,
     PreparedRun,
 )
-from node.runs.watched_paths import ResultJournal, WatchedPaths
-from node.view.places import child_of, is_within
-from node.workspace.inputs_in_place import name_in_place
+from node.view.places import is_within
 from node.workspace.reusable_workspaces import ReusableWorkspaces
 from node.workspace.run_directory import started_in
 from node.workspace.snapshot import layers_of
-from records.compat import NamedTuple
 from records.digests import is_in_place
 from records.ended import HOME_IS_GONE, INPUT_CHANGED, Lack, Void
 from records.submitter import Submitter
-from records.targets import TOUCHED_MAX, Touched
 
 FILE_NAME = "direct"  # in the state directory
 JOBS_MAX = 100  # whose times are kept
@@ -107,15 +107,8 @@ class DirectTimes:
                 self._spans = {job: (a, b) for job, (a, b) in json.load(file).items()}
 
 
-class Naming(NamedTuple):
-    """Finds the files that a line may write, and remembers those that it has made."""
-
-    names_in: Callable[[str], Sequence[str]]
-    journal: ResultJournal
-
-
 class DirectWay:
-    """Starts one run in the real directory."""
+    """Starts one run in the real directory. `recording` may block."""
 
     def __init__(
         self,
@@ -123,19 +116,19 @@ class DirectWay:
         times: DirectTimes,
         run: GrantedRun,
         recorder: LackRecorder,
-        naming: Naming,
+        recording: Callable[[], Recorder],
     ) -> None:
         self._slots = slots
         self._times = times
-        self._names_in = naming.names_in
-        self._watched = WatchedPaths(naming.journal, os.path.realpath)
+        self._recording = recording
+        self._receipt: Recorder | None = None  # while the run may write
+        self._backups: dict[str, tuple[Stamp, str]] = {}  # by an edited result's path
         self._top = ""  # the directory without links
         self._record = run.record
         self._recorder = recorder
         self._job = run.record.label or run.record.key
         self._directory = run.record.home.directory
         self._thread = slots.files.loop.thread()
-        self._has_begun = False
 
     async def prepare(self) -> PreparedRun:
         """Check the directory and the stored inputs."""
@@ -160,38 +153,47 @@ class DirectWay:
             return "it cannot run directly: it was added inside a view"
         if not os.path.isdir(self._directory):
             return HOME_IS_GONE
-        inputs = self._stored_inputs()
-        for entry in inputs:
+        for entry in self._stored_inputs():
             if self._has_user_changed(entry):
                 changed = INPUT_CHANGED.format(entry.path)
                 return f"it has to run directly, but {changed}"
         if given is not None and given.stdin and not is_in_place(given.stdin):
             self._slots.files.contents.restore(given.stdin)
-        self._watch(inputs)
+        self._top = os.path.realpath(self._directory)
+        receipt = self._recording()
+        obstacle = receipt.begin()
+        if obstacle:
+            return obstacle
+        for path in receipt.edited():
+            self._back_up(path)
         self._times.begin(self._job)
-        self._has_begun = True
+        self._receipt = receipt
         return ""
 
-    def _watch(self, inputs: Sequence[Entry]) -> None:
-        record = self._record
-        self._top = os.path.realpath(self._directory)
-        named = self._names_in(record.needs.typed or record.command)
-        folders = tuple(name + "/" for name in named)
-        within = (entry.path for entry in inputs if entry.path.startswith(folders))
-        own = (path for layer in layers_of(record.needs) for path in layer.only)
-        names = dict.fromkeys((*named, *own, *within))
-        paths = (child_of(self._top, name) for name in names)
-        self._watched.look(paths, is_repeat=record.is_later_try)
+    def _back_up(self, path: str) -> None:
+        import shutil  # Few runs need it, and it loads three compressors.
 
-    def _touched(self) -> Iterator[Touched]:
-        watched = self._watched
-        for path in filter(watched.has_changed, watched.before):
-            watched.write_at(path)
-            before, now = watched.before[path], watched.status_at(path)
-            if not any(each and S_ISDIR(each.st_mode) for each in (before, now)):
-                node = self._slots.files.node
-                version = name_in_place(node, path, stamp_of(now)) if now else ""
-                yield Touched(os.path.relpath(path, self._top), version, bool(before))
+        backup = next(free_names(path, BACKUP))
+        try:
+            stamp = stamp_of(os.stat(path))
+            shutil.copy2(path, backup)
+            sync(backup)
+            sync(os.path.dirname(backup))
+        except OSError:
+            discard(backup)
+            raise
+        self._backups[path] = stamp, backup
+
+    def _settle_backups(self) -> Iterator[str]:
+        """Remove the backups that were not needed, and tell of the others."""
+        while self._backups:
+            path, (stamp, backup) = self._backups.popitem()
+            status = status_of(path)
+            if status is not None and has_stamp(status, stamp):
+                discard(backup)
+            else:
+                shown = abridged(os.path.relpath(path, self._top))
+                yield BACKED_UP.format(path=shown, other=os.path.basename(backup))
 
     def _stored_inputs(self) -> list[Entry]:
         entries = []
@@ -231,22 +233,24 @@ class DirectWay:
     async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
         """Find out what it has written, and whether the disk has filled up."""
         try:
-            return [await self._thread.submit(self._end)]
+            return [await self._thread.submit(self._end, runs[-1])]
         finally:
             self._thread.close(0)
 
-    def _end(self) -> CollectedRun:
-        remarks = self._watched.settle_backups(self._top)
-        if not self._has_begun:
+    def _end(self, run: FinishedRun | None = None) -> CollectedRun:
+        remarks = list(self._settle_backups())
+        receipt, self._receipt = self._receipt, None
+        if receipt is None:
             return CollectedRun()
-        self._has_begun = False
         self._times.end(self._job)
-        full = Void(Lack.ROOM, "the disk of its directory is full")
-        return CollectedRun(
-            void=full if is_full(self._directory) else None,
-            touched=tuple(islice(self._touched(), TOUCHED_MAX)),
-            remarks=remarks,
-        )
+        void = None
+        if is_full(self._directory):
+            void = Void(Lack.ROOM, "the disk of its directory is full")
+        with suppress(OSError):  # The receipt of `begin` then counts as a failure's.
+            receipt.end(
+                has_succeeded=void is None and run is not None and run.has_succeeded
+            )
+        return CollectedRun(void=void, remarks=remarks)
 
     def discard(self) -> None:
         """Note that no run has started."""

@@ -275,8 +275,6 @@ def _with_evidence(ended: Ended, collected: CollectedRun) -> Ended:
         untraced=collected.is_untraced or None,
         covered=collected.is_covered or None,
         whole=collected.whole,
-        wrote=collected.wrote or None,
-        touched=collected.touched or None,
     )
 
 

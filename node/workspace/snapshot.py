@@ -22,7 +22,6 @@ import errno
 import json
 import os
 import stat
-from hashlib import sha256
 from itertools import accumulate
 from typing import (
     TYPE_CHECKING,
@@ -81,7 +80,6 @@ class Inputs(NamedTuple):
 
     files: tuple[File, ...]  # for `Needs.files`
     layers: tuple[Layer, ...]  # for `Workspace.layers`
-    fingerprint: str
     unlisted_bytes: int = 0  # for `LargeData`
 
 
@@ -92,12 +90,6 @@ class _Bundle:
         self.paths: list[str] = []
         self.size = 0  # of its inline files
         self.file = File(MANIFEST_NAME, "", 0, 0)  # complete once it is stored
-
-
-def fingerprint(versions: Mapping[str, str]) -> str:
-    """Return a short hash of paths and their versions."""
-    text = "\0".join(f"{path}\0{versions[path]}" for path in sorted(versions))
-    return sha256(os.fsencode(text)).hexdigest()[:16]
 
 
 def store_file(contents: ContentStore, path: str, name: str) -> File:
@@ -375,7 +367,7 @@ class Snapshot:
     ) -> Inputs:
         """Store paths as one manifest that a task takes whole."""
         if not paths:
-            return Inputs((), (), fingerprint({}))
+            return Inputs((), ())
         sizes = {path: self._entries[path].size for path in paths}
         staying = sorted(
             filter(self._stays, paths), key=sizes.__getitem__, reverse=True
@@ -393,7 +385,6 @@ class Snapshot:
         return Inputs(
             (manifest, *files),
             (Layer(manifest.digest),),
-            self._fingerprint(paths),
             unlisted_bytes=sum(sizes[path] for path in staying[count:]),
         )
 
@@ -409,7 +400,7 @@ class Snapshot:
         data = MAGIC + writer.end()
         file = File(NEARBY_NAME, self._contents.keep([data], len(data)), len(data), 0)
         self.stored.append(file.digest)
-        return Inputs((file,), (Layer(file.digest),), self._fingerprint(paths))
+        return Inputs((file,), (Layer(file.digest),))
 
     def _stays(self, path: str) -> bool:
         return self.in_place is not None and path in self.in_place.paths
@@ -447,11 +438,7 @@ class Snapshot:
         large = [self._large[path] for path in paths if path in self._large]
         if self.in_place is not None:
             self.in_place.assign(filter(self._stays, paths))
-        return Inputs((*taken, *large), tuple(layers), self._fingerprint(paths))
-
-    def _fingerprint(self, paths: Sequence[str]) -> str:
-        read = (self._entries[path] for path in paths if path in self.versions)
-        return fingerprint({e.path: f"{e.mode} {self.versions[e.path]}" for e in read})
+        return Inputs((*taken, *large), tuple(layers))
 
     # --- reading and storing them -----------------------------------------------------
 
@@ -526,9 +513,8 @@ class Snapshot:
 
 def _combine(common: Inputs, own: Inputs) -> Inputs:
     files = tuple(dict.fromkeys(common.files + own.files))
-    both = fingerprint({"shared": common.fingerprint, "own": own.fingerprint})
     unlisted_bytes = common.unlisted_bytes + own.unlisted_bytes
-    return Inputs(files, common.layers + own.layers, both, unlisted_bytes)
+    return Inputs(files, common.layers + own.layers, unlisted_bytes)
 
 
 def _read(contents: ContentStore, path: str, name: str) -> Iterator[bytes]:

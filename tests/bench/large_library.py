@@ -10,7 +10,7 @@ and the map shows its progress on a terminal. The machines are those of real_job
     start   the first task, and the nodes' memory, with files of 20 MB
     cost    the node's processor time for a task, with small photos on the laptop alone
     night   a whole job of small photos with a helper that has 512 MiB, and its --resume
-    again   --resume and clean on one machine, beside version 1.5
+    again   --resume with ten new files on one machine, beside find and version 1.6
 """
 
 import json
@@ -245,24 +245,40 @@ def night(count):
         print(f"  --resume with ten more: {seconds:.1f} s, {used_s:.1f} s of the node")
 
 
+def continued(node, line, folder, numbers):
+    """Add files, and return the seconds until the first task, and the node's peak."""
+    write_library(folder / "in/new", write_small_photo, numbers)
+    node.stop()
+    node.start()
+    began = time.time()
+    _, _, told = timed(node, line, folder)
+    assert f"skipping {numbers[0]} values" in told, told
+    peak = memory_of(node.pid)
+    rows = json.loads(node.sh("leoronic_get_queue --json done", TIMEOUT_S)[1])
+    first = min(row["started"] for row in rows if row["started"] > began)
+    return f"first task after {first - began:.2f} s, peak of {peak:.0f} MiB"
+
+
 def again(count):
     line = "mkdir -p out/{//}; cksum <{} >out/{}"
     line = f"{FIND} | leoronic_map --name job --resume {shlex.quote(line)}"
-    programs = {"1.5": releases.checkout(releases.V1_5.commit), "this": CHECKOUT}
+    programs = {"this": CHECKOUT, "1.6": releases.checkout(releases.V1_6.commit)}
     for name, program in programs.items():
         with Member(program=program, env={"LEORONIC_CORES": "2", **DATA}) as node:
             folder = node.top / "library"
             write_library(folder, write_small_photo, range(count))
-            timed(node, line, folder)
-            _, resume_s, told = timed(node, line, folder)
-            assert f"skipping {count} values" in told, told
-            used = cpu_of(node.pid)
-            timed(node, "leoronic_clean; sleep 60", folder)
-            clean_s = cpu_of(node.pid) - used
-            print(
-                f"  {name}: --resume {resume_s:.1f} s, clean {clean_s:.1f} s,", end=""
-            )
-            print(f" then {memory_of(node.pid, 'VmRSS'):.0f} MiB", flush=True)
+            job_s = timed(node, line, folder)[0]
+            find_s = timed(node, f"{FIND} | xargs -d '\\n' stat >/dev/null", folder)[0]
+            print(f"  {name}: the job {job_s:.0f} s; find and stat {find_s:.2f} s")
+            numbers = [range(n, n + 10) for n in range(count, count + 30, 10)]
+            print("    " + continued(node, line, folder, numbers[0]), flush=True)
+            if program is CHECKOUT:
+                timed(node, "leoronic_clean", folder)
+                print("    after clean: " + continued(node, line, folder, numbers[1]))
+                other = f"seq {5 * count} | leoronic_map : ; leoronic_clean"
+                timed(node, other, folder)
+                told = continued(node, line, folder, numbers[2])
+                print(f"    with {5 * count} receipts of another job: {told}")
 
 
 def measure():

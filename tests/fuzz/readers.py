@@ -49,12 +49,12 @@ from node.delivery.tar_reader import SENT, Unpacker
 from node.errors import Misuse
 from node.kernel import fuse
 from node.links import beacons
+from node.receipts.receipt_store import ReceiptStore
 from node.software import probing
 from node.text import TextError
 from node.tls.cookie_keys import CookieKey
 from node.transfer import blocks
 from node.view.caller import file_service, indexing
-from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.file_source import FileSource, SourceSite
 from node.view.caller.kept_versions import KeptVersions
 from node.view.view_frames import split_message
@@ -526,7 +526,11 @@ def _file_source():
         tree, indexing.Claims((), (), ()), {"HOME": str(home)}, state
     )
     site = SourceSite(
-        None, [state], KeptVersions(state), FetchNotes(state), lambda path: 0
+        None,
+        [state],
+        KeptVersions(state),
+        ReceiptStore(f"{state}/receipts"),
+        lambda path: 0,
     )
     return home, FileSource(index, site)
 

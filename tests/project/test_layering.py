@@ -52,6 +52,7 @@ LAYERS = {
         store running
         compiler software transfer update
         workspace
+        receipts
         view
         runs
         delivery
@@ -314,7 +315,7 @@ def test_one_module_compares_the_change_times_of_files():
         *("node.kernel.rename_filter", "node.view.seal.path_rules"),
         "python.leoronic.modules",
         # These ask when something has happened to a file, not whether it has changed.
-        *("commands.inputs.outside_versions", "node.view.packs.guessing"),
+        "node.view.packs.guessing",
         *("node.view.caller.indexing", "node.view.caller.kept_versions"),
     }
 

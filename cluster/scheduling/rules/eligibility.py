@@ -59,7 +59,7 @@ LOOKING_UP = "its programs are being looked up"
 # The fields of Needs that no rule reads as they are, or that differ within a job.
 _NOT_ASKED = (
     "conditions files keep_names retries results workspace own_failure submitter typed"
-    " race start data targets disks"
+    " race start data ticket disks"
 )
 _asked = attrgetter(
     *(field for field in Needs._fields if field not in _NOT_ASKED.split()),

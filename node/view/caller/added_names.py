@@ -148,8 +148,8 @@ class AddedNames:
     of the folders that differ from those of the first.
     """
 
-    def __init__(self, state: str, kind: str = "names") -> None:
-        self._folder = f"{state}/views/{kind}"
+    def __init__(self, state: str) -> None:
+        self._folder = f"{state}/views/names"
 
     def store(self, names: NamesByFolder, directory: str = "") -> str:
         """Store some, and return their key. Raises OSError."""

@@ -91,6 +91,7 @@ def _answer_one(
         entries.whole(request["since"]),
         node == HOME,
         nearby=parse_optional_digest(request.get("nearby", "")),
+        basis=string(request.get("basis", "")),
     )
     kind = request["ask"]
     if kind in ("list", "look up", "examine"):
@@ -148,7 +149,7 @@ def _for_input(
         return requester
     digest = DIGEST(request["input"])
     source.check_input(digest, parse_absolute(request["path"]))
-    return requester._replace(job="", input=digest)  # --resume compares it by task.
+    return requester._replace(job="", basis="", input=digest)  # Its receipt has it.
 
 
 def _compare(
@@ -208,8 +209,8 @@ def _read(
                 holders.popitem(last=False)
         return [number for number in numbers if number not in referred]
 
-    if request.get("is_small"):  # a guess, which --resume must not count
-        requester = requester._replace(job="")
+    if request.get("is_small"):  # a guess, which a receipt must not count
+        requester = requester._replace(job="", basis="")
     requester = _for_input(source, requester, request)
     try:
         chunks = source.read(requester, path, row, wanted, claim)

@@ -36,12 +36,13 @@ from node.contents.seen_bytes import SeenBytes
 from node.disk import open_unblocked
 from node.errors import FileChanged, InputError
 from node.kernel.mounts import mounts_version
+from node.receipts.receipt import Version
+from node.receipts.receipt_store import ReceiptStore
 from node.view import entries, places
 from node.view.caller import indexing
 from node.view.caller.added_inodes import AddedInodes
 from node.view.caller.added_names import AddedNames, is_ours
 from node.view.caller.exposure import Exposure, is_wide
-from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.kept_versions import KeptVersions
 from node.view.caller.privileged import has_capabilities
 from node.view.directory_index import DirectoryIndex, Scope
@@ -78,6 +79,7 @@ class Requester(NamedTuple):
     is_at_home: bool  # the caller's own node asks, so nothing is withheld
     input: str = ""  # the digest of the file that it reads, if its task was sent that
     nearby: str = ""  # the digest of its job's `Needs.nearby`
+    basis: str = ""  # under which its reads are noted, if its tasks get receipts
 
 
 class SourceSite(NamedTuple):
@@ -86,7 +88,7 @@ class SourceSite(NamedTuple):
     contents: ContentStore
     own: Sequence[str]  # its state directory and its cookies
     kept: KeptVersions
-    notes: FetchNotes
+    receipts: ReceiptStore
     delivered_at: Callable[[str], int]  # when a result was last placed at a path, or 0
 
 
@@ -113,7 +115,7 @@ class FileSource:
             self._above_withheld.update(places.descent(full))
             if not is_private(row.mode):  # The link that showed it may be unlisted.
                 self._exposure.credentials.note(full)
-        self._noted: set[tuple[str, str, int]] = set()  # jobs, paths and versions
+        self._noted: set[tuple[str, str, int]] = set()  # bases, paths and versions
         self._shared: dict[tuple[Requester, str], bytes] = {}  # see `packed_listing`
         self._shared_until = 0.0
         self._turn = threading.Lock()
@@ -591,23 +593,24 @@ class FileSource:
             os.close(fd)
 
     def note_read(self, requester: Requester, files: Mapping[str, FileRow]) -> None:
-        """Note which versions a job has used, for --resume."""
-        versions = {p: (requester.job, p, row.changed_ns) for p, row in files.items()}
-        new = [path for path in files if versions[path] not in self._noted]
+        """Note which versions a map has used, for its receipts."""
+        basis = requester.basis
+        versions = {p: (basis, p, row.changed_ns) for p, row in files.items() if basis}
+        new = [path for path in versions if versions[path] not in self._noted]
         self._noted.update(versions.values())
-        own = (
-            p for p in new if not (self._scope.is_system(p) or self._scope.is_cache(p))
-        )
-        with suppress(OSError):  # The disk is full.
-            self._site.notes.note(requester.job, ((path, files[path]) for path in own))
+        self.note_seen(requester, ((path, files[path], None) for path in new))
 
     def note_seen(
-        self, requester: Requester, files: Iterable[tuple[str, FileRow, str]]
+        self, requester: Requester, files: Iterable[tuple[str, FileRow, str | None]]
     ) -> None:
         """Note which bytes of them it has read."""
-        own = (each for each in files if not self._scope.is_cache(each[0]))
-        with suppress(OSError):  # The disk is full.
-            self._site.notes.note_seen(requester.job, own)
+        scope = self._scope
+        own = (
+            (path, Version(*row.stamp), seen)
+            for path, row, seen in (files if requester.basis else ())
+            if not (scope.is_system(path) or scope.is_cache(path))
+        )
+        self._site.receipts.note_fetched(requester.basis, scope.directory, own)
 
 
 def _whole_reads(rows: Mapping[str, FileRow]) -> Iterator[tuple[str, FileRow, str]]:

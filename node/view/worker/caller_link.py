@@ -38,6 +38,7 @@ class JobClaim(NamedTuple):
     is_outer: bool = False  # It is about what the job has inherited; see NestedLink.
     disks: Disks = ()
     nearby: str = ""  # the digest of `Needs.nearby`
+    basis: str = ""  # see Ticket
 
 
 class CallerLink:
@@ -71,6 +72,7 @@ class CallerLink:
             "outer": claim.is_outer,
             "disks": claim.disks,
             "nearby": claim.nearby,
+            "basis": claim.basis,
         }
 
     async def ask(self, request: Head) -> tuple[Head, bytes]:

@@ -33,6 +33,7 @@ from records.needs import File
 from records.noted_disks import Disks
 from records.record import Record
 from records.submitter import DIRECTORY_NAME
+from records.tickets import read_ticket
 from records.ways import Way
 
 if TYPE_CHECKING:
@@ -313,6 +314,7 @@ class ViewKeeper:
                 self._latest_index = file.digest, index
             nearby = needs.nearby.digest if needs.nearby else ""
             claim = JobClaim(file, record.label, since_ns, disks=disks, nearby=nearby)
+            claim = claim._replace(basis=read_ticket(needs.ticket).basis)
             job = self._jobs.setdefault(key, self._new_job(record, index, claim))
             job.is_local = submitter.site == abilities.site()
             job.note_mounts(disks)

@@ -30,7 +30,6 @@ TICK_NS = 2 * 10**7
 TICK_S = TICK_NS / 1e9
 COARSEST_NS = 2 * 10**9  # the same on FAT
 _COARSE_NS = 10**7  # exFAT counts time in hundredths of a second, others in seconds
-_PLACING_NS = 10**9  # from a delivery's row in the journal until its file is in place
 _TABLE_S = 0.25  # for which one reading of the table of mounts is used
 _NUMBERS = 2**63  # Stored times and inode numbers are reduced to this range.
 
@@ -168,15 +167,6 @@ def is_as_written(path: str, size: int, time_ns: int) -> bool:
     stored_ns = status.st_mtime_ns
     is_rounded = is_coarse(stored_ns) and abs(stored_ns - time_ns) < COARSEST_NS
     return has_size_and_time(status, size, stored_ns if is_rounded else time_ns)
-
-
-def was_placed_at(status: os.stat_result, time_ns: int) -> bool:
-    """Return whether a file was written before a time, and last touched just after it.
-
-    This misses an edit within _PLACING_NS that restores the modification time.
-    """
-    is_then = -TICK_NS <= status.st_ctime_ns - time_ns <= _PLACING_NS
-    return is_then and status.st_mtime_ns <= time_ns and has_exact_times(status)
 
 
 def is_touched_since(status: os.stat_result, time_ns: int) -> bool:

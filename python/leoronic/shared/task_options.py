@@ -313,8 +313,12 @@ TASK_OPTIONS = (
         ("map",), OTHER, V1_2,
     ),
     TaskOption(
-        "--remake", "like --resume, but also run what has lost its results",
+        "--remake", "the same as --resume",
         ("map",), OTHER, V1_6,
+    ),
+    TaskOption(
+        "--skip-missing", "like --resume, but also skip a value whose result is gone",
+        ("map",), OTHER, V2_0,
     ),
     TaskOption(
         "--no-wait", "add the tasks, print the job's name and return",

@@ -132,7 +132,6 @@ def test_a_sweep_from_a_table_fails_is_fixed_and_retried(any_user):
     any_user.write({"lib.py": "def f(n): return 6 // n if n else 0"})
     code, out, err = any_user(f"leoronic_retry {name} && leoronic_wait {name}")
     assert (code, len(out.split())) == (0, 3), err
-    assert "using the current version of lib.py" in err
     results = [any_user.read(f"out/run {n}.txt") for n in range(9)]
     assert results == ["0\n", "6\n", "3\n"] * 3
     assert len(any_user.names("out/*")) == 10

@@ -16,7 +16,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from commands.inputs.versions_in_place import has_version
 from leoronic.shared.file_status import Likeness, compare_path, stamp_of
 from node.contents.content_store import ContentStore
 from node.contents.references import reference_to
@@ -24,6 +23,9 @@ from node.contents.seen_bytes import SeenBytes
 from node.contents.unsent_versions import served_version
 from node.delivery.destination import DeliverySite
 from node.errors import FileChanged
+from node.receipts.disk_looks import Disk
+from node.receipts.receipt import Version
+from node.receipts.receipt_store import store_at
 from node.workspace.inputs_in_place import InputsInPlace
 from node.workspace.snapshot import Snapshot
 from tests.support import requires
@@ -106,7 +108,7 @@ class Sequence:
         seen.add(0, self.data)
         job = SimpleNamespace(data=self.data, time_s=self.time_s, digest=digest)
         job.stamp, job.result = stamp_of(status), sha256(self.data).hexdigest()
-        job.unsent = served_version(job.stamp, seen)
+        job.unsent, job.seen = served_version(job.stamp, seen), seen.encode()
         self.store.originals.add([reference_to(self.path, status, job.result)])
         self.jobs = [*self.jobs[-2:], job]
 
@@ -120,8 +122,10 @@ class Sequence:
         delivery, status = DeliverySite(None, None, self.store), os.stat(self.path)
         for base in job.digest, job.unsent:
             assert delivery.is_as_given(base, self.path, status) == is_equal
-        site = SimpleNamespace(contents=self.store, lasting_id="node")
-        is_skipped = has_version(site, *os.path.split(self.path), job.digest)
+        receipts = store_at(f"{self.state}/receipts")
+        receipts.put_reads(job.digest, job.seen, self.path)
+        known = Version(*job.stamp, proof=job.digest)
+        is_skipped = Disk(str(self.disk.folder), receipts).has(self.path, known)
         assert is_skipped == (is_alike if self.hides_edits else is_equal)
         for digest in job.digest, job.result:
             try:

@@ -13,8 +13,9 @@ import pytest
 from leoronic.shared.tree import Tree
 from node.contents import cached_packs
 from node.contents.content_store import ContentStore
+from node.receipts.disk_looks import Disk
+from node.receipts.receipt_store import ReceiptStore
 from node.view.caller import file_service, file_source, indexing
-from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.kept_versions import KeptVersions
 from node.view.chunk_cache import ChunkCache
 from node.view.entries import CHUNK_BYTES
@@ -42,7 +43,10 @@ class Caller:
         for name in "work", "state/files", "env/bin", "worker":
             (top / name).mkdir(parents=True)
         self.top, self.state, self.asked = top, str(top / "state"), []
-        self.contents, self.notes = ContentStore(self.state), FetchNotes(self.state)
+        self.contents, self.notes = (
+            ContentStore(self.state),
+            ReceiptStore(f"{self.state}/receipts"),
+        )
         self.library = self.install("env/library")
         tree = Tree(str(top / "work"), lambda path: False)
         claims, environ = indexing.Claims([], (), ()), {"PATH": str(top / "env/bin")}
@@ -51,6 +55,13 @@ class Caller:
             self.contents, [self.state], KeptVersions(self.state), self.notes, bool
         )
         self.source = file_source.FileSource(index, site)
+
+    def changed(self):
+        """Return the fetched files that a receipt would find changed."""
+        disk = Disk(str(self.top / "work"), self.notes)
+        return [
+            p for p, version in self.notes.fetched("job") if not disk.has(p, version)
+        ]
 
     def install(self, name, mode=0o644, size=SIZE):
         new = self.top / "new"
@@ -76,7 +87,9 @@ class Caller:
 
     def ask(self, request, on_answer):
         self.asked.append(request["ask"])
-        text = json.dumps(dict(request, job="job", since=0, may_refer=False))
+        text = json.dumps(
+            dict(request, job="job", basis="job", since=0, may_refer=False)
+        )
         answer = file_service.answer(self.source, json.loads(text), "w", OrderedDict())
         on_answer(*split_message(answer))
 
@@ -119,7 +132,7 @@ def test_a_page_counts_for_resume_once_it_has_been_read(caller):
     mirror.report_reads()
     for name in "library", "unread":
         caller.install("env/" + name, size=1)
-    assert caller.notes.changed("job") == [str(caller.library)]
+    assert caller.changed() == [str(caller.library)]
 
 
 def test_only_whole_pages_of_the_current_version_are_handed_to_the_kernel(caller):
@@ -217,7 +230,7 @@ def test_modules_come_with_their_siblings_which_do_not_count_for_resume(caller):
     mirror.report_reads()
     for module in modules:
         module.unlink()
-    assert caller.notes.changed("job") == list(map(str, modules[:2]))
+    assert caller.changed() == list(map(str, modules[:2]))
 
 
 @pytest.mark.parametrize("is_away", [False, True])

@@ -10,11 +10,11 @@ import pytest
 
 from leoronic.shared import file_status
 from leoronic.shared.tree import Tree
+from node.receipts.receipt_store import ReceiptStore
 from node.remembered import Remembered, forget_all
 from node.view import places
 from node.view.caller import added_names, confirming, file_service, indexing
 from node.view.caller.added_names import AddedNames
-from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.file_source import FileSource, SourceSite
 from node.view.caller.kept_versions import KeptVersions
 from node.view.chunk_cache import ChunkCache
@@ -46,7 +46,10 @@ class Calls:
         )
 
     def supply(self):
-        index, notes = self.index(), (KeptVersions(self.state), FetchNotes(self.state))
+        index, notes = (
+            self.index(),
+            (KeptVersions(self.state), ReceiptStore(f"{self.state}/receipts")),
+        )
         self.source = FileSource(index, SourceSite(None, [self.state], *notes, len))
         supply = MirrorSource(lambda r, then: then(*self.ask(r)), index.scope, False)
         supply.has_label = False

@@ -7,9 +7,9 @@ from collections import OrderedDict
 import pytest
 
 from leoronic.shared.tree import Tree
+from node.receipts.receipt_store import ReceiptStore
 from node.view import entries
 from node.view.caller import file_service, indexing
-from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.file_source import FileSource, SourceSite
 from node.view.caller.kept_versions import KeptVersions
 from node.view.chunk_cache import ChunkCache
@@ -35,7 +35,11 @@ class HugeFolder:
         tree = Tree(str(self.top), lambda path: False)
         claims = indexing.Claims((), (), (), entries_max=0)
         index = indexing.make_index(tree, claims, {}, state)._replace(examined_max=10)
-        notes = KeptVersions(state), FetchNotes(state), lambda path: time.time_ns()
+        notes = (
+            KeptVersions(state),
+            ReceiptStore(f"{state}/receipts"),
+            lambda path: time.time_ns(),
+        )
         self.source = FileSource(index, SourceSite(None, [state], *notes))
         self.since_ns, self.requests, self.scope = time.time_ns(), [], index.scope
         supply = MirrorSource(self.ask, index.scope, False)

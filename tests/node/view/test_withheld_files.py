@@ -24,11 +24,11 @@ from leoronic.shared.handover import LoadedPrograms
 from node.contents.content_store import ContentStore
 from node.futures import spawn
 from node.loop import Loop
+from node.receipts.receipt_store import ReceiptStore
 from node.running.interfaces import GrantedRun
 from node.runs.dummy_way import DummyWay
 from node.view import entries
 from node.view.caller import file_service, indexing
-from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.file_service import HOME
 from node.view.caller.file_source import FileSource, SourceSite
 from node.view.caller.kept_versions import KeptVersions
@@ -118,7 +118,11 @@ class Job:
             self.serve(read_index(self.contents.path(file.digest)))
 
     def serve(self, index):
-        notes = KeptVersions(self.state), FetchNotes(self.state), lambda path: 0
+        notes = (
+            KeptVersions(self.state),
+            ReceiptStore(f"{self.state}/receipts"),
+            lambda path: 0,
+        )
         self.index = index
         self.source = FileSource(index, SourceSite(self.contents, [self.state], *notes))
 

@@ -100,19 +100,6 @@ def test_a_record_stays_small_however_many_files_a_task_has(machine, home, monke
     assert tree(built(machine, inputs.layers).path) == tree(home)
 
 
-def test_the_fingerprint_follows_contents_and_not_times_or_neighbours(machine, home):
-    def of_a(*others):
-        own = [["a"], *([name] for name in others)]
-        return Snapshot(machine.contents, str(home)).take([], own)[0].fingerprint
-
-    write(home, a="1", b="2")
-    first = of_a("b")
-    os.utime(str(home / "a"), (1, 1))
-    assert of_a() == first
-    write(home, a="2")
-    assert of_a() != first
-
-
 def test_links_that_are_followed_or_lead_to_inputs_arrive_as_their_targets(
     machine, home
 ):

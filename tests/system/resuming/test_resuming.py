@@ -41,9 +41,7 @@ def test_a_changed_input_makes_its_value_run_again(caller, case):
     out = caller.check(f"{SETUP}{resume * 2}{change}\n{resume * 2}")
     first, second, third, fourth, _ = map(str.split, out.split("="))
     assert first and (second, third[-1:]) == ([], [expected])
-    # A fetched file that is gone counts as changed for as long as its job is kept.
-    is_gone = case in ("removed", "older file")
-    assert fourth == (third if is_gone else [])
+    assert fourth == []
 
 
 def test_a_change_in_a_folder_that_all_machines_share_is_noticed(caller):

@@ -12,9 +12,9 @@ import pytest
 
 from leoronic.shared.privacy import Consent
 from leoronic.shared.tree import Tree
+from node.receipts.receipt_store import ReceiptStore
 from node.view import entries
 from node.view.caller import file_service, indexing
-from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.file_source import FileSource, SourceSite
 from node.view.caller.kept_versions import KeptVersions
 from node.view.view_frames import split_message
@@ -57,7 +57,13 @@ def source_in(home, directory="work", root=""):
     )
     index = indexing.make_index(tree, claims, environ, state)
     own = [state, str(home / "cookie")]
-    site = SourceSite(None, own, KeptVersions(state), FetchNotes(state), lambda path: 0)
+    site = SourceSite(
+        None,
+        own,
+        KeptVersions(state),
+        ReceiptStore(f"{state}/receipts"),
+        lambda path: 0,
+    )
     return FileSource(index, site)
 
 

@@ -6,8 +6,8 @@ from collections import OrderedDict
 import pytest
 
 from leoronic.shared.tree import Tree
+from node.receipts.receipt_store import ReceiptStore
 from node.view.caller import file_service, file_source, indexing
-from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.kept_versions import KeptVersions
 from node.view.entries import CHUNK_BYTES, short_hash
 from node.view.view_frames import split_message
@@ -26,7 +26,11 @@ def read(tmp_path):
     tree = Tree(str(path.parent), lambda path: False)
     index = indexing.make_index(tree, indexing.Claims([], (), ()), {}, state)
     site = file_source.SourceSite(
-        None, [state], KeptVersions(state), FetchNotes(state), lambda path: 0
+        None,
+        [state],
+        KeptVersions(state),
+        ReceiptStore(f"{state}/receipts"),
+        lambda path: 0,
     )
     source, holders = file_source.FileSource(index, site), OrderedDict()
     about = dict(job="", since=0, path=str(path), row=indexing.row_at(str(path)))

@@ -8,8 +8,8 @@ import pytest
 from leoronic.shared.tree import Tree
 from node.contents.content_store import ContentStore
 from node.contents.manifest import LARGE_BYTES
+from node.receipts.receipt_store import ReceiptStore
 from node.view.caller import indexing
-from node.view.caller.fetch_notes import FetchNotes
 from node.view.caller.file_source import FileSource, Requester, SourceSite
 from node.view.caller.kept_versions import KeptVersions
 from node.view.entries import CHANGED, Denied
@@ -38,7 +38,7 @@ def source(tmp_path, monkeypatch):
         (work / name).chmod(0o644)
     tree = Tree(str(work), lambda path: False)
     index = indexing.make_index(tree, indexing.Claims([], (), ()), {}, state)
-    notes = KeptVersions(state), FetchNotes(state), lambda path: 0
+    notes = KeptVersions(state), ReceiptStore(f"{state}/receipts"), lambda path: 0
     return FileSource(index, SourceSite(ContentStore(state), [state], *notes))
 
 

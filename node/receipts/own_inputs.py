@@ -1,0 +1,92 @@
+"""Telling a file that a task has converted from one that it has merely overwritten.
+
+A view sees which of the unsent files a task reads. Nothing sees that for a file that
+was sent, or in a direct run. The first row that matches decides; it is all pure.
+
+the task has changed or removed a file that                has it read that file?
+---------------------------------------------------------  ----------------------
+was not there, or that the same row has made before        no
+it has appended to or removed                              yes
+a view has served                                          as observed
+is a value, or lies in a folder that is one                yes
+the line redirects to                                      no
+is not the only file of its row                            unlikely
+it has renamed another over, or opened to read and write   yes
+any other                                                  possible
+
+A file that it has read is its *own input* if that is a value or in one, or if it is not
+common to all tasks and the row has no other file.
+"""
+
+from __future__ import annotations
+
+from fnmatch import fnmatchcase
+from typing import Collection, Iterable, Mapping, Sequence
+
+from node.contents.manifest import parents
+from node.contents.repositories import root_of
+from node.receipts.receipt import Basis, Reading, Receipt, Result, Version, short_name
+from records.compat import NamedTuple
+
+
+class Change(NamedTuple):
+    """What a run has done at one path."""
+
+    version: Version | None  # afterwards
+    had_file: bool = False
+    is_equal: bool = False  # It has written the same contents again.
+    is_append: bool = False
+    is_update: bool = False  # see node/kernel/write_log.py
+    was_read: bool | None = None  # None: unobserved
+
+
+def is_found(path: str, searches: Sequence[str]) -> bool:
+    """Return whether one of some searches may find a path."""
+    steps = [".", *parents(path), path] if searches else ()
+    return any(fnmatchcase(step, search) for search in searches for step in steps)
+
+
+def results_of(
+    changes: Mapping[str, Change],
+    receipt: Receipt,
+    basis: Basis,
+    values: Collection[str],
+    earlier: Mapping[str, Result],
+) -> dict[str, Result]:
+    """Return a task's results, given its `values` as paths and its row's last ones."""
+    files = (
+        path for path, version in receipt.files.items() if version and version[0] >= 0
+    )
+    is_sole = all(path in changes or path in earlier for path in files)
+    shared = {*basis.files, *basis.code, *basis.outputs}
+    results = {}
+    for path, change in changes.items():
+        is_named = path in receipt.files or path in receipt.outputs
+        is_named = is_named or is_found(path, receipt.searches)
+        is_value = any(each in values for each in (path, *parents(path)))
+        is_common = not (is_named or is_value) and (path in shared or change.is_append)
+        if not change.had_file or (path in earlier and not earlier[path].reading):
+            reading = Reading.NO
+        elif change.is_append or change.version is None:
+            reading = Reading.YES
+        elif change.was_read is not None:
+            reading = Reading.YES if change.was_read else Reading.NO
+        elif is_value:
+            reading = Reading.YES
+        elif path in receipt.outputs or path in basis.outputs:
+            reading = Reading.NO
+        elif is_common or not is_sole:
+            reading = Reading.UNLIKELY
+        else:
+            reading = Reading.YES if change.is_update else Reading.POSSIBLE
+        is_own = (is_value or (is_sole and not is_common)) and not root_of(path)
+        is_converted = is_own and reading is Reading.YES
+        if not (is_converted and change.is_equal):  # That is still an input.
+            results[path] = Result(change.version, reading, is_converted, is_common)
+    return results
+
+
+def kind_of(line: str, values: Iterable[str], is_list: bool, path: str) -> str:
+    """Return a `Conversion.kind`: `stamp a.jpg red` is not `stamp a.jpg blue`."""
+    others = [] if is_list else [v for v in values if v != path]
+    return line + short_name(others) if others else line
