@@ -94,6 +94,7 @@ class FilePlan:
             self._shared_wanted = None
         elif request.is_map and len(request.commands) == 1:
             self._choose_shared()
+        self.named_by_all = list(self._shared.paths)  # without the small files
         self._shared_outside = set(self._selector.named_outside)
 
     def choose(self, portion: range) -> None:

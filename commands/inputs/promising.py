@@ -170,11 +170,10 @@ class Promiser:
         texts = [without_outputs(*each) for each in code.texts.items()]
         read = [name for name in code.variables if any(name in text for text in texts)]
         mentions += in_variables(read, environ)
-        sent = [p for p in plan.shared_part().paths if p not in plan.small_files]
         certain = [
             m for m in mentions if not (m.is_pattern and m.extent is Extent.GUESS)
         ]
-        files, searches, outputs = self._spell(certain, sent)
+        files, searches, outputs = self._spell(certain, plan.named_by_all)
         own = self._spell(map(Mention, filter(None, programs.values())), ()).files
         own.update(
             (path, files.pop(path))

@@ -63,7 +63,8 @@ class Arrival:
         self.changed_folders: set[str] = set()  # to be synced
         self._creation_limits: dict[str, int] = {}  # by directory
         self.is_cache: Callable[[str], bool] = is_cache  # for a path in the result
-        self.edited: Collection[str] = ()  # earlier results that the user has edited
+        # For a map's task: the earlier results that have been edited.
+        self.edited: Collection[str] | None = None
         self.skew_ns: int | None = None  # of a file server's clock against ours
 
     @property

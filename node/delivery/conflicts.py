@@ -76,6 +76,7 @@ class Occupant(NamedTuple):
     delivered: Delivered | None  # the journal's row, if the version is still that
     is_behind_link: bool = False
     edited: Delivered | None = None  # that row, if the version is another
+    is_edited_result: bool = False  # The task is a repeat of the one that made it.
     is_cache: bool = False  # Any task can make it again.
 
 
@@ -139,15 +140,12 @@ def decide(
         return Action.REPLACE
     if conflict or is_equal:
         return conflict or Action.REFRESH
-    return _replacement(entry, occupant, origin, is_trusted)
+    return _replacement(entry, occupant, is_trusted)
 
 
-def _replacement(
-    entry: Entry, occupant: Occupant, origin: Origin, is_trusted: bool
-) -> Action:
+def _replacement(entry: Entry, occupant: Occupant, is_trusted: bool) -> Action:
     """Choose whether a file that is to be replaced needs a backup."""
-    is_later_try = origin.key not in ("", origin.task)
-    if is_later_try and occupant.edited and occupant.edited.task == origin.task:
+    if occupant.is_edited_result:
         return Action.BACK_UP  # The task may have been given the file, and not read it.
     provenance = occupant.delivered.provenance if occupant.delivered else None
     if provenance is Provenance.LEFTOVER:

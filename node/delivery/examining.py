@@ -35,7 +35,7 @@ from node.delivery.conflicts import (
 )
 from node.delivery.destination import has_entry, has_log, version_as_sent
 from node.delivery.in_place import was_interrupted
-from node.delivery.journal import REMOVED
+from node.delivery.journal import REMOVED, Delivered
 from node.delivery.staging import StagedEntry
 from node.delivery.writers import Writer
 from records.compat import NamedTuple
@@ -156,8 +156,6 @@ class Chooser:
         if is_base:
             entry = entry._replace(base=occupant.version)
         action = decide(entry, occupant, arrival.origin, arrival.is_trusted)
-        if action is Action.REPLACE and full in arrival.edited:
-            return Action.BACK_UP
         if action is Action.YIELD_TO_USER and was_interrupted(staged.temporary):
             return Action.BACK_UP  # The change is our own, but perhaps not all of it.
         replaces_link = stat.S_ISLNK(status.st_mode) and entry.kind is Kind.FILE
@@ -182,4 +180,15 @@ class Chooser:
         occupant = Occupant(version, is_recent, delivered, staged.is_behind_link)
         if delivered is not None and delivered.version != version:
             occupant = occupant._replace(delivered=None, edited=delivered)
-        return occupant._replace(is_cache=self._arrival.is_cache(entry.path))
+        return occupant._replace(
+            is_edited_result=self._is_edited_result(full, occupant.edited),
+            is_cache=self._arrival.is_cache(entry.path),
+        )
+
+    def _is_edited_result(self, full: str, edited: Delivered | None) -> bool:
+        """A map's receipts know that. For any other task, the journal does."""
+        origin = self._arrival.origin
+        if self._arrival.edited is not None:
+            return full in self._arrival.edited
+        is_later_try = origin.key not in ("", origin.task)
+        return is_later_try and edited is not None and edited.task == origin.task

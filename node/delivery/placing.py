@@ -159,7 +159,7 @@ class ResultPlacement:
             if not (arrival.is_cache(path) or (entry.base and origin.only_creates))
             if origin.mirror or entry.kind is not Kind.REMOVED
         }
-        arrival.edited = recorder.edited(changes)
+        arrival.edited = recorder.edited(changes) if recorder.has_receipt else None
         recorder.classify(changes)
         obstacle = "" if arrival.earlier else recorder.obstacle()
         if obstacle:

@@ -15,7 +15,7 @@ from leoronic.shared.file_status import (
     stamp_of,
     unsettled_s,
 )
-from leoronic.shared.tree import ABSENT, TRANSIENT, real_path
+from leoronic.shared.tree import ABSENT, TRANSIENT, real_path, view_root
 from node.contents import sqlite_files
 from node.contents.filesystem import unchanging_pieces
 from node.contents.hashing import digest_of_all
@@ -62,7 +62,7 @@ class Disk:
         self.top = top
         self.store = store
         self._prefix = top.rstrip("/") + "/"
-        self._real_folders = {"": top}
+        self._real_folders = {view_root(top): view_root(top), "": top, top: top}
         self._looks: dict[str, int] = {}  # by folder
         self._logs: dict[str, bool] = {}  # whether a folder has any
 
@@ -77,8 +77,8 @@ class Disk:
     def place(self, path: str) -> str:
         """Return where a name is, without the links on the way to it."""
         folder, slash, name = path.rpartition("/")
-        if name in (".", ".."):
-            return self.real(path)
+        if name in ("", ".", ".."):
+            return real_path(self.full(path))
         folder = folder or slash
         if folder not in self._real_folders:
             self._real_folders[folder] = self.real(folder)
@@ -86,7 +86,8 @@ class Disk:
 
     def real(self, path: str) -> str:
         """Return where a path leads."""
-        return real_path(self.full(path))
+        place = self.place(path)
+        return real_path(place) if os.path.islink(place) else place
 
     def look(self, path: str) -> Version | None:
         """Return the version of what is at a path, without a proof."""
@@ -186,13 +187,18 @@ class Disk:
         if now is None or not now.is_file:
             return []
         real = self.real(path) if now.link else self.place(path)
-        return [
+        found = [
             each
             for each in self.store.conversions_like(real, now)
             # After a failure, writing the same contents again counts as restoring them.
             if each.is_whole or each.version.modified_ns == now.modified_ns
             if self.has(real, each.version)
         ]
+        with suppress(OSError):  # Otherwise `clean --receipts` would take it for gone.
+            known = {each.kind for each in found if each.path == real}
+            moved = (each for each in found if each.kind not in known)
+            self.store.note_conversions(each._replace(path=real) for each in moved)
+        return found
 
     def search(self, pattern: str) -> Iterator[tuple[str, Version]]:
         """Yield what a pattern matches, and all that is in the folders among that."""

@@ -20,7 +20,7 @@ import os
 from bisect import bisect
 from functools import lru_cache
 from itertools import accumulate
-from typing import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Callable, Collection, Iterable, Mapping, Sequence, TypeVar, cast
 
 from node.contents.manifest import parents
 from node.contents.spelling import without_backup_ending
@@ -39,6 +39,8 @@ from node.receipts.receipt_store import Conversion, Line, Stored
 from node.receipts.skipping import OPTIONS, Facts
 from records.compat import NamedTuple
 
+F = TypeVar("F", bound=Callable[..., object])
+
 
 class Present(NamedTuple):
     """What the call that continues a line brings along."""
@@ -47,6 +49,11 @@ class Present(NamedTuple):
     values: Collection[str] = ()
     logs: Collection[str] = ()
     sources: Collection[str] = ()  # the hashes of the files that listed the values
+
+
+def _cached(function: F) -> F:
+    """Return a function that is called once for equal arguments."""
+    return cast(F, lru_cache(maxsize=None)(function))
 
 
 def _stem(path: str) -> str:
@@ -66,21 +73,18 @@ class FactFinder:
         self._links: set[str] = set()  # among those
         self._destinations: set[str] = set()  # folders with results that are not named
         self._spans: list[tuple[int, int]] = []  # of the direct runs
-        cached = lru_cache(maxsize=None)
-        self.basis: Callable[[str], Basis | None] = cached(self._store.basis)
-        self._shared_change = cached(self._find_shared_change)
-        self._search_change: Callable[[str, str, bool], str] = cached(
-            self._find_search_change
-        )
+        self.basis = _cached(self._store.basis)
+        self._shared_change = _cached(self._find_shared_change)
+        self._search_change = _cached(self._find_search_change)
         self._search: Callable[[str], dict[str, Version]] = lru_cache(maxsize=8)(
             lambda each: dict(disk.search(each))
         )
-        self._is_written = cached(self._find_written)
-        self._real_results = cached(lambda: set(map(disk.place, self._results)))
-        self._mere_destinations = cached(self._find_destinations)
-        self._of_rows = cached(self._find_paths_of_rows)
-        self._stems = cached(lambda: set(map(_stem, present.values)))
-        self._span_ends = cached(self._find_span_ends)
+        self._is_written = _cached(self._find_written)
+        self._real_results = _cached(self._find_real_results)
+        self._mere_destinations = _cached(self._find_destinations)
+        self._of_rows = _cached(self._find_paths_of_rows)
+        self._stems = _cached(self._find_stems)
+        self._span_ends = _cached(self._find_span_ends)
 
     def take_in(self, receipt: Receipt) -> None:
         """Learn which paths belong to a row."""
@@ -170,7 +174,7 @@ class FactFinder:
     def _is_overwritten(self, path: str, version: Version, basis_name: str) -> bool:
         disk = self._disk
         basis = self.basis(basis_name)
-        for each in self._store.writes_at(disk.real(path)):
+        for each in self._store.writes_at(disk.real(path), disk.look(path)):
             if each.line != self._line and each.reading is not Reading.YES:
                 is_later = basis is None or each.added_ns > basis.added_ns
                 if is_later or disk.has(path, each.version):
@@ -233,8 +237,8 @@ class FactFinder:
             if not (disk.has(path, version) or self._is_prepared(path, name)):
                 if path in basis.code or not self._is_written(disk.real(path)):
                     return path
-        nearby = basis.nearby.items() if sees_nearby else ()
-        for path, version in (*self._store.fetched(name), *nearby):
+        nearby = basis.nearby if sees_nearby else {}
+        for path, version in (*self._store.fetched(name), *nearby.items()):
             if not (disk.has(path, version) or self._is_excused(path, name, True)):
                 return path
         for search in (*basis.searches, *basis.guesses):
@@ -306,6 +310,12 @@ class FactFinder:
             os.path.normpath, self._present.values if self._destinations else ()
         )
         return set(map(glob.escape, self._destinations.difference(values)))
+
+    def _find_real_results(self) -> set[str]:
+        return set(map(self._disk.place, self._results))
+
+    def _find_stems(self) -> set[str]:
+        return set(map(_stem, self._present.values))
 
     def _find_paths_of_rows(self) -> set[str]:
         values = (v for v in self._present.values if v.strip("./") and "\0" not in v)

@@ -11,7 +11,7 @@ and never removed, because its presence says that receipts are missing (recordin
     reads      the checksums of what was read of a file that has no hash
     written    by real path: what each line has last left there
     converted  the files that a line has made of their own inputs; a receipt is found
-               by its value, but these by their size and time, so also after a rename
+               by its value, but these by their status, so also after a rename
     equal      statuses under which a file has been found to have an earlier version
 """
 
@@ -62,18 +62,19 @@ SETUP = """
         basis, path BLOB, version, PRIMARY KEY (basis, path, version)) WITHOUT ROWID;
     CREATE TABLE IF NOT EXISTS reads (name, seen, path BLOB, UNIQUE (name, seen));
     CREATE TABLE IF NOT EXISTS written (
-        path BLOB, place, line, added_ns, reading, version,
-        PRIMARY KEY (path, place, line)) WITHOUT ROWID;
+        path BLOB, modified_ns, place, line, added_ns, reading, version,
+        UNIQUE (path, place, line));
+    CREATE INDEX IF NOT EXISTS written_by_time ON written (modified_ns);
     CREATE TABLE IF NOT EXISTS converted (
-        path BLOB, size, modified_ns, kind, key BLOB, task, is_whole, noted_ns, version,
-        UNIQUE (path, size, modified_ns, kind));
+        path BLOB, size, modified_ns, inode, kind, key BLOB, task, is_whole, noted_ns,
+        version, UNIQUE (path, size, modified_ns, kind));
     CREATE INDEX IF NOT EXISTS by_time ON converted (modified_ns, size);
+    CREATE INDEX IF NOT EXISTS by_inode ON converted (inode, size);
     CREATE INDEX IF NOT EXISTS by_kind ON converted (kind);
     CREATE TABLE IF NOT EXISTS equal (name PRIMARY KEY) WITHOUT ROWID;
     COMMIT;
 """
 OF_ROW = "place = ? AND line = ? AND key = ?"
-TIME_MAX = 2**63  # A file's time may exceed what SQLite can store.
 
 T = TypeVar("T")
 
@@ -127,6 +128,12 @@ def _text(key: bytes) -> str:
     return key.decode("utf-8", "surrogatepass")
 
 
+def _numbers(version: Version | None) -> tuple[int, int, int]:
+    """Return the size, the time and the inode, in the range that SQLite has."""
+    size, modified_ns, _, inode = (version or Version(0)).stamp.reduced()
+    return size, modified_ns, inode
+
+
 def _stored(key: bytes, basis: str, body: str) -> Stored:
     return Stored(_text(key), basis, decode_receipt(body))
 
@@ -154,6 +161,7 @@ class ReceiptStore:
         self.incomplete: set[str] = set()  # bases of which a read could not be noted
         self._lock = threading.RLock()
         self._database: sqlite3.Connection | None = None
+        self._latest_basis: tuple[str, Basis | None] = ("", None)
         self._inode = 0  # of that database
 
     # --- the database -----------------------------------------------------------------
@@ -172,19 +180,19 @@ class ReceiptStore:
     def change(self, statement: str, *rows: Sequence[object]) -> None:
         """Carry out a statement for each of some rows of values."""
         if rows:
-            with self.together(), self._using() as database:
+            with self.together() as database:
                 database.executemany(statement, rows)
 
     @contextmanager
-    def together(self) -> Iterator[None]:
+    def together(self) -> Iterator[sqlite3.Connection]:
         """Make one transaction of the changes in a block."""
         with self._using() as database:
             if database.in_transaction:
-                yield
+                yield database
                 return
             database.execute("BEGIN IMMEDIATE")
             with database:
-                yield
+                yield database
 
     @contextmanager
     def _using(self) -> Iterator[sqlite3.Connection]:
@@ -275,6 +283,7 @@ class ReceiptStore:
                 with suppress(sqlite3.Error):
                     self._database.close()
             self._database = None
+            self._latest_basis = "", None
 
     # --- receipts and their bases -----------------------------------------------------
 
@@ -316,14 +325,20 @@ class ReceiptStore:
 
     def drop_bases(self, names: Sequence[str]) -> None:
         """Remove bases, with all that is stored under them."""
+        self._latest_basis = "", None
         for table in "bases", "listings", "fetched":
             self.change(f"DELETE FROM {table} WHERE basis = ?", *zip(names))
 
     def basis(self, name: str) -> Basis | None:
-        """Return a basis."""
+        """Return a basis. The deliveries of a job all ask for the same one."""
+        latest, basis = self._latest_basis
+        if latest == name:
+            return basis
         found = self.query(
             "SELECT body FROM bases WHERE basis = ?", [name], decode_basis
         )
+        if found:
+            self._latest_basis = name, found[0]
         return found[0] if found else None
 
     def put_listing(self, basis: str, search: str, listing: Listing) -> None:
@@ -392,10 +407,17 @@ class ReceiptStore:
     def note_writes(self, writes: Iterable[tuple[str, Write]]) -> None:
         """Note what lines have left at some real paths."""
         rows = [
-            (os.fsencode(path), *w.line, w.added_ns, w.reading, encode(w.version))
+            (
+                os.fsencode(path),
+                _numbers(w.version)[1],
+                *w.line,
+                w.added_ns,
+                w.reading,
+                encode(w.version),
+            )
             for path, w in writes
         ]
-        self.change("REPLACE INTO written VALUES (?, ?, ?, ?, ?, ?)", *rows)
+        self.change("REPLACE INTO written VALUES (?, ?, ?, ?, ?, ?, ?)", *rows)
 
     def forget_write(self, path: str, line: Line, added_ns: int) -> None:
         """Undo `note_writes` for a path, if it was about the tasks of some add."""
@@ -404,28 +426,37 @@ class ReceiptStore:
             (os.fsencode(path), *line, added_ns),
         )
 
-    def writes_at(self, path: str) -> list[Write]:
-        """Return what each line has last left at a real path."""
+    def writes_at(self, path: str, now: Version | None = None) -> list[Write]:
+        """Return what each line has last left at a real path.
+
+        The writes of a file with the same name and time as `now` are included, since
+        its folder may have moved.
+        """
         query = """SELECT place, line, added_ns, reading, version FROM written
-            WHERE path = ?"""
-        return self.query(query, [os.fsencode(path)], _write)
+            WHERE path = ?1 OR (modified_ns = ?2 AND substr(path, -length(?3)) = ?3)"""
+        name = os.fsencode(path[path.rfind("/") :])
+        return self.query(
+            query, [os.fsencode(path), _numbers(now)[1] or None, name], _write
+        )
 
     def note_conversions(self, conversions: Iterable[Conversion]) -> None:
         """Store conversions."""
         rows = [
-            (os.fsencode(path), version.size, version.modified_ns % TIME_MAX, kind)
+            (os.fsencode(path), *_numbers(version), kind)
             + (_key(key), task, is_whole, noted_ns, encode(version))
             for path, kind, key, task, is_whole, noted_ns, version in conversions
         ]
-        self.change("REPLACE INTO converted VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", *rows)
+        self.change(
+            "REPLACE INTO converted VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", *rows
+        )
 
     def conversions_like(self, path: str, now: Version) -> list[Conversion]:
-        """Return those of a file's size that have its real path or its time."""
+        """Return those of a file's size that have its real path, time or inode."""
         query = """SELECT path, kind, key, task, is_whole, noted_ns, version
             FROM converted WHERE (path = ?1 AND size = ?2)
-            OR (modified_ns = ?3 AND size = ?2) ORDER BY rowid DESC"""
-        values = os.fsencode(path), now.size, now.modified_ns % TIME_MAX
-        return self.query(query, values, _conversion)
+            OR (modified_ns = ?3 AND size = ?2) OR (inode = ?4 AND size = ?2)
+            ORDER BY rowid DESC"""
+        return self.query(query, [os.fsencode(path), *_numbers(now)], _conversion)
 
     def has_conversions(self, line: Line) -> bool:
         """Return whether a line has converted any file, in any directory."""

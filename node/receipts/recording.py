@@ -116,6 +116,7 @@ class Recorder:
         self._ending = ending
         name, self._basis_name, key = read_ticket(ending.ticket)
         self._line = line_of(disk.top, name)
+        self.has_receipt = bool(name)
         self._key = key or ending.value
         self._basis = Basis("", disk.top, ending.added_ns, "")
         self._receipt = Receipt([ending.value] * bool(name), {})
@@ -135,7 +136,7 @@ class Recorder:
         self._carried: list[tuple[str, Conversion]] = []  # see `_find_carried`
 
     def _load(self) -> None:
-        if not self._line.name:
+        if not self.has_receipt:
             return
         for _, basis, receipt in self._store.of_row(self._line, self._key):
             if basis == self._basis_name:
@@ -213,7 +214,7 @@ class Recorder:
         now = self._disk.look(path)
         if now is None or not now.is_file:
             return False
-        writes = self._store.writes_at(self._real(path))
+        writes = self._store.writes_at(self._real(path), now)
         own = [each.version for each in writes if each.line == self._line]
         if path in self._earlier:
             if self._earlier[path].reading is Reading.YES:
@@ -269,12 +270,12 @@ class Recorder:
         converts = any(result.is_converted for result in self.results.values())
         try:
             self._find_carried()
-            if self._line.name and self._ending.succeeded and self.results:
+            if self.has_receipt and self._ending.succeeded and self.results:
                 self._write(Stage.PLACING)
         except OSError:
-            if converts and self._line.name:
+            if converts and self.has_receipt:
                 raise
-        return [self._store.log] if converts and self._line.name else []
+        return [self._store.log] if converts and self.has_receipt else []
 
     def _find_carried(self) -> None:
         """A converted file stays one if another task then reads and replaces it."""
@@ -346,7 +347,7 @@ class Recorder:
             return obstacle
         with suppress(OSError):
             self._carried = [(p, c) for p in own for c in self._disk.conversions_at(p)]
-        if self._line.name and any(self._before[path] for path in own):
+        if self.has_receipt and any(self._before[path] for path in own):
             self._write(Stage.RUNNING)
             self._store.sync()
         return ""
@@ -418,13 +419,13 @@ class Recorder:
         try:
             with self._store.together():
                 self._note_writes()
-                if self._line.name and is_recorded:
+                if self.has_receipt and is_recorded:
                     self._write(stage, span_ns)
         except OSError:
-            if converts and self._line.name:
+            if converts and self.has_receipt:
                 raise
             return []
-        return [self._store.log] if self._line.name else []
+        return [self._store.log] if self.has_receipt else []
 
     def _as_left(self, item: tuple[str, Result]) -> tuple[str, Result] | None:
         path, result = item

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from itertools import islice
-from typing import Iterator
+from typing import Iterator, Sequence
 
 from node.receipts.disk_looks import Disk, is_outside
 from node.receipts.receipt import Receipt, Stage, Version
@@ -29,15 +29,18 @@ def follow_move(disk: Disk, line: Line) -> None:
     for former in store.query(query, [line.name, line.place, OTHERS_MAX], os.fsdecode):
         old = line_of(former, line.name)
         sample = [each.receipt for each in islice(store.of_line(old), SAMPLED)]
-        files = [(p, v) for r in sample for p, v in _files_of(r) if not is_outside(p)]
-        if _has_any(disk, files) and not _has_any(Disk(former, store), files):
+        if _is_at(disk, sample) and not _is_at(Disk(former, store), sample):
             _move(store, former, disk.top)
 
 
-def _has_any(disk: Disk, files: list[tuple[str, Version]]) -> bool:
-    """Return whether some file has its size and time."""
-    timed = ((path, version) for path, version in files if version.modified_ns)
-    return any(version[:2] == (disk.look(path) or ())[:2] for path, version in timed)
+def _is_at(disk: Disk, receipts: Sequence[Receipt]) -> bool:
+    """Return whether a directory has some result, or an input with its time."""
+    for receipt in receipts:
+        for path, version in _files_of(receipt):
+            now = None if is_outside(path) or not version.is_file else disk.look(path)
+            if now is not None and (path in receipt.results or now[:2] == version[:2]):
+                return True
+    return False
 
 
 def _move(store: ReceiptStore, former: str, top: str) -> None:

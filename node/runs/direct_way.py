@@ -214,10 +214,9 @@ class DirectWay:
             if not any(is_written_since(s, submitter.listed_us * 1000) for s in logs):
                 return False
         is_delivered = delivered_ns >= submitter.listed_us * 1000
-        if status is None and is_delivered:
+        is_later = status and is_touched_since(status, delivered_ns + SLACK_NS)
+        if is_delivered and not is_later:
             return False
-        if status is not None and not is_touched_since(status, delivered_ns + SLACK_NS):
-            return not is_delivered
         while status is None:  # Its removal has changed the folder above it.
             path = os.path.dirname(path)
             status = status_of(path)

@@ -42,6 +42,34 @@ def test_its_log_and_its_own_results_are_no_changes(release):
 
 
 @pytest.mark.slow
+def test_its_successes_become_receipts_that_outlast_clean():
+    maps = """leoronic_map --resume 'sed -i s/x/xx/ {}; echo {}' -- raw/*
+        leoronic_map --resume 'sh s.sh {} >{}.out; echo {}' -- a b c d
+        leoronic_map --resume 'cp {} ../out/{}; echo out/{}' -- a b c d
+        leoronic_map --resume 'echo quiet {}' -- 1\n"""
+    setup = """set -e; mkdir raw ../out; echo x | tee raw/p >raw/q; touch a b c d
+        echo 'cat $1' >s.sh\n"""
+    with Member(program=checkout(V1_6.commit)) as node:
+        work = node.top / "work"
+        work.mkdir()
+
+        def printed(script):
+            code, out, err = node.sh("set -e\n" + script, cwd=work)
+            assert code == 0, err.decode()
+            return out.decode().splitlines()
+
+        assert len(printed(setup + maps)) == 11
+        printed("sleep 0.1; echo new >a; echo edit | tee c.out >../out/c")
+        upgrade(node)
+        changes = "leoronic_clean; mv raw/p raw/r; rm b.out ../out/d\n"
+        assert printed(changes + maps) == ["a", "b", "out/a", "out/c", "out/d"]
+        assert printed(maps + "cat raw/* c.out ../out/c.~1~") == [
+            *("xx", "xx", "edit", "edit")
+        ]
+        assert printed(f"echo >>s.sh; {maps}cat c.out.~1~") == [*"abcd", "edit"]
+
+
+@pytest.mark.slow
 def test_a_stored_task_removes_files_directly_only_with_mirror():
     """Without views, a line that prints its directory has to run directly."""
     line = "--name {0} 'pwd; rm {{}}' -- {0}".format

@@ -51,7 +51,10 @@ class Newcomer:
         return process.returncode, out, err
 
     def has_left_nothing(self):
-        files = os.listdir(str(self.home)) + os.listdir(str(self.tmp))
+        """Return whether only receipts are left."""
+        files = {*self.home.glob("*"), *self.home.glob("*/*"), *self.tmp.iterdir()}
+        for receipts in self.home.glob(".leoronic/*-receipts"):
+            files -= {receipts, receipts.parent}
         return not files and not processes_of(self.home, b"HOME")
 
 
@@ -69,6 +72,16 @@ def test_a_map_works_at_once_and_says_how_to_add_machines(user):
     assert (code, out) == (0, "") and "temporary node" in err and "add machines" in err
     assert gzip.decompress((user.work / "b c.txt.gz").read_bytes()) == b"b c.txt"
     assert os.listdir(str(user.tmp)) == []
+
+
+def test_the_receipts_outlast_a_temporary_node(user):
+    (user.work / "a").write_text("x")
+    for _ in range(2):
+        code, _, err = user.run("map", "--resume", "sed -i s/x/xx/ {}", "--", "a")
+        assert code == 0 and "temporary node" in err, err
+    assert (user.work / "a").read_text() == "xx"
+    printed = [user.run("map", "--resume", "echo", "--", "a")[1] for _ in range(2)]
+    assert printed == ["a\n", ""]
 
 
 def test_run_returns_the_tasks_code_from_a_node_on_loopback(user):

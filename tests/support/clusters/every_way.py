@@ -110,6 +110,10 @@ class Caller:
         self.node.sh("leoronic_undrain")
         self._expected = None
 
+    def allow_any_way(self):
+        """Accept whichever ways the tasks use, or none if they are cleaned."""
+        self._expected = None
+
     def expect_ways(self, *ways):
         """Expect exactly these ways in `ways_used` at the end; none if no task runs."""
         self._expected = set(ways)

@@ -1,6 +1,5 @@
 """Results that are missing, that are made again, or that several tasks copy."""
 
-import re
 import subprocess
 
 import pytest
@@ -16,16 +15,16 @@ SETUP = "mkdir out ../out; echo 1 >a; echo 2 >b\n"
 
 
 def check_remaking(caller, line, result, **more):
-    """Remove the result of each value in turn, and follow the advice."""
+    """Remove the result of each value in turn; skip it, and then make it again."""
     call = f"leoronic_map --resume %s '{line}; echo {{}}' -- a b\n"
     assert caller.check(call % "", **more) == "a\nb\n"
     await_bound(caller.node, caller.worker)
+    skip = call % "--skip-missing"
     for value in "ab":
         path = result.format(value)
-        code, out, err = caller.sh(f"mv {path} ../moved{value}; {call % ''}", **more)
+        code, out, err = caller.sh(f"mv {path} ../moved{value}; {skip}", **more)
         assert (code, out) == (0, "") and path in err and "changed" not in err, err
-        (option,) = re.findall(r"no longer here.* add: (.*)", err)
-        script = call % option * 2 + f"diff -r {path} ../moved{value}"
+        script = call % "" * 2 + f"diff -r {path} ../moved{value}"
         assert caller.check(script, **more) == value + "\n"
 
 
@@ -38,7 +37,7 @@ def check_remaking(caller, line, result, **more):
         extra("ln -s nowhere {}.link; cp {} out/{}"),
     ],
 )
-def test_resume_names_a_missing_result_and_remake_makes_it(caller, line):
+def test_a_missing_result_is_named_or_made_again(caller, line):
     caller.check(SETUP)
     check_remaking(caller, line, "out/{}")
 
@@ -97,10 +96,9 @@ def test_a_result_on_a_mount_that_both_machines_share_is_made_again(caller):
 
 @pytest.mark.extra
 @in_ways(Way.LOCAL)
-def test_scratch_files_and_caches_are_no_results(caller):
-    scratch = f"/tmp/{caller.top.name}"
-    line = f"mkdir -p __pycache__; echo | tee {scratch}{{}} __pycache__/m.pyc"
-    call = f"leoronic_map --remake '{line}' -- a; rm -rf {scratch}a __pycache__\n"
+def test_temporary_files_and_caches_are_no_results(caller):
+    line = "mkdir -p __pycache__; echo | tee $TMPDIR/{} __pycache__/m.pyc"
+    call = f"leoronic_map --remake '{line}' -- a; rm -rf __pycache__\n"
     assert caller.check(call * 2) == "\n"
 
 
@@ -108,10 +106,9 @@ def test_scratch_files_and_caches_are_no_results(caller):
 def test_remake_does_not_convert_a_file_twice(caller):
     call = "leoronic_map --remake 'echo x >>{}; echo log >out/{}' -- a b; cat a\n"
     _, out, err = caller.sh(f"{SETUP}{call}rm out/a; {call}")
-    assert out == "1\nx\n" * 2 and "out/a is no longer here. A value" in err, err
+    assert out == "1\nx\n" * 2 and "out/a changed or is gone" in err, err
     assert caller.check(f"echo 1 >a; {call}cat out/a") == "1\nx\nlog\n"
-    (option,) = re.findall("without (.*)", err)
-    assert caller.check(call.replace(option, "")) == "1\nx\nx\n"
+    assert caller.check(call.replace("--remake", "")) == "1\nx\nx\n"
 
 
 # --- replacing results outside the directory ------------------------------------------

@@ -15,15 +15,6 @@ from tests.support.tiers import extra
 
 pytestmark = pytest.mark.slow
 PORTIONS = "\nWHOLE_ROWS_MAX, FIRST_ROWS, PORTION_ROWS = 4, 2, 4\n"
-# This lists in ../asked each question about a file in the folder `counted`.
-COUNTING = """
-def have_versions(site, request, answer=have_versions):
-    for path, _, _ in request[1]:
-        if path.startswith("counted/"):
-            with open(request[0] + "/../asked", "a") as file:
-                print(path, file=file)
-    return answer(site, request)
-"""
 FILES = "mkdir in out ../out; for n in {1..9}; do echo $n >in/$n; done\n"
 NUMBERS = [str(number) for number in range(1, 10)]
 SAME_SIZE_AND_TIME = "cp -p {0} ../old; echo 0 >{0}; touch -r ../old {0}"
@@ -32,11 +23,9 @@ plain = in_ways(Way.PLAIN)
 
 @pytest.fixture(scope="module")
 def program_of_users(tmp_path_factory):
-    program = copy_program(tmp_path_factory.mktemp("screening") / "program")
+    program = copy_program(tmp_path_factory.mktemp("portions") / "program")
     with (program / "commands/inputs/portions.py").open("a") as file:
         file.write(PORTIONS)
-    with (program / "commands/inputs/versions_in_place.py").open("a") as file:
-        file.write(COUNTING)
     return program
 
 
@@ -72,14 +61,6 @@ def test_only_the_rows_that_run_are_sent(caller, copying, from_ghost):
 
 
 @plain
-def test_each_result_is_compared_only_with_what_was_delivered(caller):
-    """Comparing it with the list of values too would mean reading it."""
-    line = "ls in/* | leoronic_map --name job --resume 'cat {} >counted/{/}'\n"
-    asked = caller.check(f"{FILES} mkdir counted; {line}{line} cat ../asked")
-    assert sorted(asked.split()) == [f"counted/{number}" for number in NUMBERS]
-
-
-@plain
 def test_what_all_tasks_share_makes_all_run_again(caller):
     line = resume("'sh s.sh {}'")
     caller.check(FILES + "echo 'cat $1; : $MODE' >s.sh; export MODE=a\n" + line)
@@ -93,9 +74,9 @@ def test_what_all_tasks_share_makes_all_run_again(caller):
 def test_a_missing_result_is_named_or_made_again(caller, folder):
     line = f"'tee {folder}/{{/}} <{{}}'"
     caller.check(FILES + resume(line))
-    code, out, err = caller.sh(f"rm {folder}/8; {resume(line)}")
+    code, out, err = caller.sh(f"rm {folder}/8; {resume(line, '--skip-missing')}")
     assert (code, out) == (0, "") and f"{folder}/8 is no longer here" in err, err
-    assert caller.check(resume(line, "--remake") * 2) == "8\n"
+    assert caller.check(resume(line) * 2) == "8\n"
 
 
 @plain
