@@ -5,7 +5,6 @@ from __future__ import annotations
 import glob
 import os
 import time
-from contextlib import suppress
 from typing import Iterable, Iterator, Mapping, Sequence
 
 from commands.bash.mentions import Extent, Mention
@@ -22,8 +21,9 @@ from node.receipts.disk_looks import Disk
 from node.receipts.fact_finding import FactFinder, Present
 from node.receipts.receipt import FOLDER, Basis, Stage
 from node.receipts.receipt_store import line_of, store_at
-from node.receipts.recording import WATCHED_MAX, Ending, Recorder
+from node.receipts.recording import Ending, Recorder
 from node.receipts.skipping import RUNS, Facts, Verdict, decide
+from node.receipts.unseen_writes import WATCHED_MAX
 from node.view.places import is_within_any
 from records.compat import NamedTuple
 from records.noted_disks import parse_disk
@@ -213,19 +213,17 @@ def leads_to_disk(site: WorkSite, fields: Json) -> Json:
     return any(on_disk([*basis.files, *basis.code, *basis.searches]) for basis in found)
 
 
-def record_ends(site: WorkSite, tasks: Json) -> Json:
+def record_ends(site: WorkSite, fields: Json) -> Json:
     """A remote function: complete the receipts of tasks that delivered nothing."""
-    store = store_at(site.receipts)
-    disks: dict[str, Disk] = {}
-    with suppress(OSError):
-        for directory, fields in tasks:
-            if directory not in disks:
-                disks[directory] = Disk(real_path(directory), store)
-            recorder = Recorder(disks[directory], site.contents, Ending(*fields))
-            if recorder.is_promised:
-                recorder.classify({})
-                recorder.finish()
-        store.sync()
+    directory, endings = fields
+    disk = Disk(real_path(directory), store_at(site.receipts))
+    for ending in endings:
+        recorder = Recorder(disk, site.contents, Ending(*ending))
+        if recorder.is_promised:
+            recorder.classify({})
+            recorder.finish()
+            if recorder.results:
+                disk.store.sync()
 
 
 def remove_receipts(site: WorkSite, keeps_unfinished: Json) -> Json:

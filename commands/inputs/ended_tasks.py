@@ -13,14 +13,14 @@ from weakref import WeakKeyDictionary
 from commands.port import remote_work
 from commands.port.call import CallContext
 from commands.port.errors import CommandError
-from node.futures import Event, spawn
+from node.futures import NEVER, Event, spawn
 from node.receipts.recording import Ending, ending_of
 from records.record import Record, State
 
 if TYPE_CHECKING:
     from cluster.core import Core
 
-GATHER_S = 0.2
+GATHER_S, ALL_S = 0.2, 10.0
 
 
 class EndedTasks:
@@ -28,8 +28,9 @@ class EndedTasks:
 
     def __init__(self, control: CallContext) -> None:
         self._control = control
-        self._waiting: dict[str, list[tuple[str, Ending]]] = {}  # by node
-        self._is_sending = False
+        # Each directory has its own requests, so one that hangs holds up no other.
+        self._waiting: dict[tuple[str, str], list[Ending]] = {}  # by node and directory
+        self._sending: set[tuple[str, str]] = set()
         self._sent = Event(control.role.loop.timers)
 
     def add(self, records: Iterable[Record]) -> None:
@@ -44,33 +45,35 @@ class EndedTasks:
             ending = ending_of(record, run_key)
             if record.state is State.DONE or (ending.is_blind and not ending.is_direct):
                 node = "" if node == core.me.node_id else node
-                self._waiting.setdefault(node, []).append(
-                    (record.home.directory, ending)
-                )
+                home = node, record.home.directory
+                self._waiting.setdefault(home, []).append(ending)
                 role.loop.timers.setdefault(self._start, role.loop.clock() + GATHER_S)
 
     def _start(self) -> None:
-        if self._waiting and not self._is_sending:
-            self._is_sending = True
-            spawn(self._send())
+        for home in self._waiting.keys() - self._sending:
+            self._sending.add(home)
+            spawn(self._send(home))
 
-    async def _send(self) -> None:
+    async def _send(self, home: tuple[str, str]) -> None:
         from commands.inputs.continued_rows import record_ends
 
+        node, directory = home
         try:
-            while self._waiting:
-                node, tasks = self._waiting.popitem()
+            while home in self._waiting:
+                fields = directory, self._waiting.pop(home)
                 with suppress(CommandError):
-                    await remote_work.run_on(self._control, node, record_ends, tasks)
+                    await remote_work.run_on(self._control, node, record_ends, fields)
         finally:
-            self._is_sending = False
+            self._sending.remove(home)
             self._sent.set()
 
-    async def flush(self) -> None:
-        """Wait until the receipts of all ends so far are complete."""
+    async def flush(self, directory: str = "") -> None:
+        """Wait for the receipts of a directory; or for a while, for those of all."""
+        clock = self._control.role.loop.clock
+        until = NEVER if directory else clock() + ALL_S
         self._start()
-        if self._is_sending:
-            await self._sent.wait()
+        while clock() < until and any(directory in ("", d) for _, d in self._sending):
+            await self._sent.wait(until)
 
 
 _of_comrades: WeakKeyDictionary[CallContext, EndedTasks] = WeakKeyDictionary()

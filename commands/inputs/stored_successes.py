@@ -1,8 +1,8 @@
 """Making receipts for the maps that releases up to 1.6 have run.
 
-That happens before such tasks are continued or cleaned. Their manifests have the hashes
-of their inputs and results. Any other file counts as it is now if it is older than its
-task's add, and otherwise as changed.
+That happens before such tasks are continued, cleaned or pushed out of the queue. Their
+manifests have the hashes of their inputs and results. Any other file counts as it is
+now if it is older than its task's add, and otherwise as changed.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import json
 import os
 from contextlib import suppress
 from itertools import groupby, islice
-from typing import AbstractSet, Iterable, Iterator, Sequence
+from typing import Container, Iterable, Iterator, Sequence
 
 from commands.following import lookup
 from commands.following.lookup import values_of
@@ -37,12 +37,14 @@ from node.view.entries import short_hash
 from node.workspace.loading import load_manifest
 from node.workspace.snapshot import layers_of
 from records.compat import NamedTuple
-from records.record import Record, State
+from records.record import UNFINISHED, Record, State
 from records.tickets import Ticket
 from records.ways import removes_at_home
 
 TOGETHER = 200  # tasks in one request
 CLOCKS_NS = 60 * 10**9  # by which another machine's clock is assumed to lag at most
+
+_adopted: set[str] = set()  # finished jobs, since this node has started
 
 
 class OldTask(NamedTuple):
@@ -77,14 +79,18 @@ def basis_of(record: Record) -> str:
     return f"{int(record.added * 1e9):016x}{short_name(record.label)[:8]}"
 
 
-async def adopt_among(call: Call, keys: AbstractSet[str]) -> None:
+async def adopt_among(call: Call, keys: Container[str]) -> None:
     """Make the receipts of those among some tasks that have none."""
     queue = call.core.queue
-    for members in list(queue.labels.values()):
-        first = None if keys.isdisjoint(members) else queue.records.get(members[0])
+    for label, members in list(queue.labels.items()):
+        is_due = label not in _adopted and any(key in keys for key in members)
+        first = queue.records.get(members[0]) if is_due else None
         if first is not None and is_old(first):
-            newest = lookup.newest_tries(call, members).among(keys)
+            newest = lookup.newest_tries(call, members)
             await adopt(call, (as_stored(call, r) for r in newest if is_old(r)))
+            if set(UNFINISHED).isdisjoint(newest.states()):
+                _adopted.add(label)
+        await call.checkpoint()
 
 
 async def adopt(call: Call, tasks: Iterable[OldTask]) -> None:

@@ -14,6 +14,7 @@ from commands.following import causes, lookup, uncollected
 from commands.following.printing import BOTH
 from commands.following.summary import Summary
 from commands.following.task_list import TaskList
+from commands.inputs import stored_successes
 from commands.inputs.ended_tasks import ended_tasks
 from commands.inputs.recipe import recipe_of
 from commands.port.call import Call
@@ -67,6 +68,9 @@ async def map_(call: Call) -> int:
     read = pipepart.read_pieces if "--pipepart" in options else values.read_values
     sweep = await read(call, options)
     _check_halt(call, options, len(sweep.rows))
+    queue = call.core.queue
+    if len(queue.records) + len(sweep.rows) > queue.keep:  # It is to forget some tasks.
+        await stored_successes.adopt_among(call, queue.records)
     home = home_of(call, options)
     prefix = building.name_prefix(sweep.command, home)
     earlier = await _earlier_tasks(call, options, prefix, home)
@@ -280,7 +284,8 @@ def _stand_in(
 ) -> list[NewTask]:
     """Return an empty task if all rows are skipped, and a script may need the job."""
     is_named = bool(options.name) or "--no-wait" in options
-    has_no_task = continuation.judgement.findings and not continuation.reused
+    is_skipped = continuation.judgement.findings and not continuation.is_refused
+    has_no_task = is_skipped and not continuation.reused
     return [NewTask(":", Needs(), label=label)] if is_named and has_no_task else []
 
 
@@ -330,7 +335,7 @@ async def _finish_map(
     facts = {"name": name, "count": count, "is_tagged": call.tags_lines}
     call.bookmark.ends_as("map", lambda: facts)
     problems = await wait.attend(call, records, BOTH, summary=summary)
-    await ended_tasks(call.control).flush()
+    await ended_tasks(call.control).flush(call.cwd)
     call.forget(keys)
     uncollected.set_collected(call, labels, True)
     code = await causes.report_failures(call, problems)

@@ -128,7 +128,7 @@ class _Rows:
 
     async def _judge(self) -> None:
         call = self._call
-        await ended_tasks(call.control).flush()
+        await ended_tasks(call.control).flush(call.cwd)
         request = self._prepared.request
         skips_missing = self._how.skips_missing
         self._judgement = await judge(

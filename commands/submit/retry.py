@@ -29,7 +29,7 @@ from commands.port.wording import counted
 from commands.submit import asking_receipts, building, machine_check
 from commands.tasks.redelivery import DiskStates, deliver_again
 from node.receipts.receipt import short_name
-from node.receipts.skipping import REFUSED, REPLACING
+from node.receipts.skipping import REFUSED, REPLACING, Verdict
 from records.compat import NamedTuple
 from records.digests import is_in_place
 from records.ended import INPUT_CHANGED
@@ -125,6 +125,11 @@ def _ticket_of(call: Call, record: Record) -> Ticket:
     return Ticket(line, basis, key or record.value)
 
 
+def _for_whole_group(finding: Finding) -> Finding:
+    """A retry cannot leave out the converted values of a group, as a map does."""
+    return finding._replace(verdict=Verdict.STUCK) if finding.surplus else finding
+
+
 async def _held_back(
     call: Call, records: list[Record], checked: dict[str, int]
 ) -> dict[str, Finding]:
@@ -155,7 +160,7 @@ async def _held_back(
                 judgement = await asking_receipts.judge(call, node, request, {}, True)
                 asking_receipts.tell_damage(call, judgement)
                 checked[home] = judgement.checked_ns
-                pairs = zip(group, judgement.findings)
+                pairs = zip(group, map(_for_whole_group, judgement.findings))
                 held.update((r.key, f) for r, f in pairs if f.verdict in REPLACING)
     asking_receipts.tell_conversions(call, [*held.values()], "type the map again")
     for record in records:

@@ -50,7 +50,9 @@ def default_home(user_home: str, role: str) -> str:
 def receipts_for(home: str, user_home: str, is_temporary: bool) -> str:
     """Return the folder of a node's receipts. Nodes with default homes share one."""
     parent = os.path.join(user_home, ".leoronic")
-    if user_home and (is_temporary or os.path.dirname(home) == parent):
+    if user_home and os.path.dirname(home) == parent:
+        return re.sub(r"-ghost\d+\Z", "", home) + "-" + RECEIPTS
+    if is_temporary and os.access(user_home, os.W_OK):
         return os.path.join(parent, f"{machine_id()}-{RECEIPTS}")
     return os.path.join(home, RECEIPTS)
 

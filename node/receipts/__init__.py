@@ -7,6 +7,8 @@ A value is skipped only if its receipt proves that it need not run (D25).
     receipt_store.py  the database
     disk_looks.py     the present versions of the user's files
     own_inputs.py     which of a task's results are its converted inputs
+    task_paths.py     how its receipt spells the paths of its results
+    unseen_writes.py  what it has written where no view has seen that
     recording.py      completing a receipt when its task has ended
     fact_finding.py   comparing receipts with the disk, to get the table's facts
     upkeep.py         following a directory that has moved; removing stale receipts

@@ -13,15 +13,14 @@ from __future__ import annotations
 import os
 import time
 from contextlib import suppress
-from itertools import islice, product
 from typing import Iterable, Mapping, Sequence
 
 from leoronic.shared.file_status import TICK_NS, stamp_of
 from node.contents.content_store import ContentStore
-from node.contents.manifest import Entry, Kind, Writing, parents
+from node.contents.manifest import Entry, Kind, Writing
 from node.contents.repositories import root_of
 from node.contents.unsent_versions import PREFIX, was_read
-from node.receipts.disk_looks import Disk, has_hash, is_outside
+from node.receipts.disk_looks import Disk, is_outside
 from node.receipts.own_inputs import Change, kind_of, results_of
 from node.receipts.receipt import (
     FOLDER,
@@ -33,9 +32,10 @@ from node.receipts.receipt import (
     Result,
     Stage,
     Version,
-    Versions,
 )
 from node.receipts.receipt_store import Conversion, Stored, Write, line_of
+from node.receipts.task_paths import TaskPaths
+from node.receipts.unseen_writes import UnseenWrites
 from node.workspace.cache_names import is_cache
 from records.compat import NamedTuple
 from records.digests import is_in_place
@@ -43,8 +43,6 @@ from records.record import NO_CONTENT, SMALL_BYTES, Record
 from records.tickets import read_ticket
 from records.ways import Way, has_whole_tree, way_of
 
-WATCHED_MAX = 5000  # files in the folders of one row, where no view sees the writes
-PAIRED_MAX = 20  # words that are tried as a folder, and as a file that is put there
 TWICE = "it would run on {}, which this line has just replaced"
 UNPROVEN = (
     "it may have replaced {} before, but the receipts were damaged. Run the map "
@@ -87,6 +85,11 @@ def ending_of(record: Record, run_key: str, named: Sequence[str] = ()) -> Ending
     )
 
 
+def _reaches_outside(receipt: Receipt, basis: Basis) -> bool:
+    paths = *receipt.files, *receipt.searches, *receipt.outputs, *basis.files
+    return any(map(is_outside, paths))
+
+
 def change_of(entry: Entry) -> Change:
     """Describe an entry of a result."""
     versions = {
@@ -127,12 +130,9 @@ class Recorder:
         if not self._receipt.files:
             named = {path: disk.look(path) for path in ending.named}
             self._receipt = self._receipt._replace(files=named)
-        self._spellings: dict[str, str] = {}  # both are set by `_resolve`
-        self._values: set[str] = set()
-        self._is_resolved = False
-        self._before: Versions = {}  # of the paths that a direct run may write
-        self._began_ns = 0
-        self._doubtful: list[str] = []  # changed after a run that ended long ago
+        self._known_paths: TaskPaths | None = None
+        self._watch: UnseenWrites | None = None  # of a direct run ...
+        self._began_ns = 0  # ... that has begun then
         self._carried: list[tuple[str, Conversion]] = []  # see `_find_carried`
 
     def _load(self) -> None:
@@ -146,99 +146,68 @@ class Recorder:
             if receipt.stage is Stage.DONE:
                 self._earlier = receipt.results
 
-    def _file_values(self) -> list[str]:
-        """Return the values that named a file or a folder, as far as is known."""
-        files = self._receipt.files
-        names = (v for v in self._receipt.values if v.strip("./") and "\0" not in v)
-        return [v for v in names if files.get(v, UNKNOWN) is not None]
-
-    # --- paths ------------------------------------------------------------------------
-
-    def _resolve(self) -> None:
-        """Follow the links in the line's paths, which most tasks never need."""
-        if not self._is_resolved:
-            self._is_resolved = True
-            self._spellings = self._find_spellings()
-            self._values = {
-                self._spelled(self._disk.real(v)) for v in self._file_values()
-            }
-
-    def _find_spellings(self) -> dict[str, str]:
-        """Map the real paths of what the line names to its own words for them."""
-        disk, receipt, basis = self._disk, self._receipt, self._basis
-        named = {**basis.files, **receipt.files}
-        found = {}
-        for path in (*basis.outputs, *named, *receipt.outputs):
-            for folder in filter(None, [os.path.dirname(path)]):
-                found[os.path.dirname(disk.place(path))] = folder
-            version = named.get(path, FOLDER)
-            if version is not None and (version.link or version == FOLDER):
-                found[disk.real(path)] = path
-        for path in (*basis.outputs, *named, *receipt.outputs):
-            found[disk.place(path)] = path
-        found.pop(disk.top, None)
-        return found
-
-    def _spelled(self, real: str) -> str:
-        for start in (real, *reversed(list(parents(real)))):
-            if start == self._disk.top:
-                break
-            if start in self._spellings:
-                return self._spellings[start] + real[len(start) :]
-        return self._disk.spelled(real)
-
-    def _spell(self, path: str) -> str:
-        """Return how the receipt spells a path of a result."""
-        self._resolve()
-        return self._spelled(self._disk.place(path))
-
-    def _real(self, path: str) -> str:
-        """Return the name of the file that a task has written at a path."""
-        given = self._receipt.files.get(path) or self._basis.files.get(path)
-        return self._disk.real(path) if given and given.link else self._disk.place(path)
+    @property
+    def _paths(self) -> TaskPaths:
+        """A task without results never needs these."""
+        if self._known_paths is None:
+            self._known_paths = TaskPaths(self._disk, self._receipt, self._basis)
+        return self._known_paths
 
     # --- before results are placed ----------------------------------------------------
 
     def edited(self, paths: Iterable[str] = ()) -> set[str]:
         """Return the real paths of edited results, among some or else those watched."""
-        paths = paths or self._before
+        paths = self._watch.before if self._watch else paths
         found = set()
         with suppress(OSError):
-            for path in paths if self._earlier or self._ending.is_later_try else ():
-                path = self._spell(path)
+            for path in paths if self.has_receipt or self._ending.is_later_try else ():
+                path = self._paths.spell(path)
                 if self._is_edited(path):
-                    found.add(self._real(path))
+                    found.add(self._paths.real(path))
         return found
 
     def _is_edited(self, path: str) -> bool:
+        basis = self._basis
         now = self._disk.look(path)
         if now is None or not now.is_file:
             return False
-        writes = self._store.writes_at(self._real(path), now)
-        own = [each.version for each in writes if each.line == self._line]
+        if (path in basis.outputs or path in basis.files) and now[2] > basis.added_ns:
+            return False  # Another task of its call is writing it.
+        writes = self._store.writes_at(self._paths.real(path), now)
+        own = [(w.reading, w.version) for w in writes if w.line == self._line]
         if path in self._earlier:
-            if self._earlier[path].reading is Reading.YES:
-                return False
-            own.append(self._earlier[path].version)
-        elif not any(w.line == self._line and w.reading < Reading.YES for w in writes):
+            own.append((self._earlier[path].reading, self._earlier[path].version))
+        if not own or own[-1][0] is Reading.YES:
             return False
-        others = (each.version for each in writes if each.reading is Reading.NO)
-        return not any(self._disk.has(path, version) for version in (*own, *others))
+        known = [version for _, version in own]
+        known += (each.version for each in writes if each.reading is Reading.NO)
+        return not any(self._disk.has(path, version) for version in known)
 
     def classify(self, changes: Mapping[str, Change]) -> None:
-        """Find the results among a run's changes. This writes nothing."""
-        if self._ending.is_blind and not self._began_ns:
-            changes = {**self._unseen_changes(self._ending.is_direct), **changes}
+        """Find the results among a run's changes, and add any unseen ones."""
+        ending, receipt, basis = self._ending, self._receipt, self._basis
+        watch = self._watch
+        if watch is not None:
+            changes = watch.changes()
+        elif ending.is_blind and (ending.is_direct or _reaches_outside(receipt, basis)):
+            paths = self._paths.may_be_written()
+            watch = UnseenWrites.from_add(
+                self._disk, self._basis_name, receipt, paths, ending.is_direct
+            )
+            changes = {**watch.changes(basis.added_ns, ending.ended_ns), **changes}
         spelled = {
-            self._spell(path): change
+            self._paths.spell(path): change
             for path, change in changes.items()
             if not (is_cache(path) or path.endswith("__pycache__"))
             if not (change.version == FOLDER and change.had_file)
         }
-        receipt, basis = self._receipt, self._basis
-        self.results = results_of(spelled, receipt, basis, self._values, self._earlier)
-        for path in self._doubtful:
+        values = self._paths.values if spelled else ()
+        self.results = results_of(spelled, receipt, basis, values, self._earlier)
+        for path in watch.doubtful if watch else ():
             self.results.setdefault(path, Result(UNKNOWN, Reading.POSSIBLE))
+        # A disk that hangs later must not do so while this holds the store's lock.
+        for path in (*self.results, *(basis.files if self._watch else ())):
+            self._paths.real(path)
 
     def obstacle(self, paths: Iterable[str] | None = None) -> str:
         """Say why a continued task must not convert its files, or return ''."""
@@ -263,7 +232,7 @@ class Recorder:
         paths = (p for p, r in self.results.items() if r.reading and not r.is_converted)
         write = Write(self._line, 0, Reading.YES, UNKNOWN)
         with suppress(OSError):
-            self._store.note_writes((self._real(path), write) for path in paths)
+            self._store.note_writes((self._paths.real(path), write) for path in paths)
 
     def expect(self) -> Sequence[str]:
         """Write the receipt ahead; return what must be synced before files change."""
@@ -317,7 +286,7 @@ class Recorder:
         for path, (version, _, is_converted, is_common) in results:
             if version and version.is_file:
                 if is_converted or (is_moved and is_whole and not is_common):
-                    names = self._real(path), self._kind(path), self._key
+                    names = self._paths.real(path), self._kind(path), self._key
                     about = self._ending.task, is_whole, time.time_ns()
                     yield Conversion(*names, *about, version._replace(link=""))
 
@@ -330,24 +299,25 @@ class Recorder:
                     seen = "" if each.is_mixed else each.seen
                     self._store.put_reads(version.proof, seen or "", each.path)
 
-    # --- runs that write without a delivery -------------------------------------------
+    # --- direct runs ------------------------------------------------------------------
 
     def begin(self) -> str:
         """Before a direct run: say why it must not start, or ''. Raises OSError."""
-        receipt, basis = self._receipt, self._basis
-        self._resolve()
+        receipt, basis, paths = self._receipt, self._basis, self._paths
         self._began_ns = time.time_ns() - TICK_NS
-        self._before = self._disk.versions(receipt.searches, WATCHED_MAX)
-        paths = *self._written_names(), *basis.files, *basis.outputs, *self._earlier
-        self._before.update((path, self._disk.look(path)) for path in paths)
-        own = [p for p in self._before if p in receipt.files or self._is_in_value(p)]
+        watched = *paths.may_be_written(), *basis.files, *basis.outputs, *self._earlier
+        self._watch = UnseenWrites.from_now(self._disk, receipt, watched)
+        files = (path for path, v in self._watch.before.items() if v and v.is_file)
+        own = [
+            path for path in files if path in receipt.files or paths.is_in_value(path)
+        ]
         own = [p for p in own if p not in self._earlier or self._earlier[p].reading]
         obstacle = self.obstacle(own)
         if obstacle:
             return obstacle
         with suppress(OSError):
             self._carried = [(p, c) for p in own for c in self._disk.conversions_at(p)]
-        if self.has_receipt and any(self._before[path] for path in own):
+        if self.has_receipt and own:
             self._write(Stage.RUNNING)
             self._store.sync()
         return ""
@@ -355,55 +325,9 @@ class Recorder:
     def end(self, has_succeeded: bool) -> None:
         """After a direct run: record what it has changed."""
         self._ending = self._ending._replace(succeeded=has_succeeded)
-        self.classify(self._unseen_changes(is_direct=True))
+        self.classify({})
         if self.finish() and any(r.is_converted for r in self.results.values()):
             self._store.sync()
-
-    def _is_in_value(self, path: str) -> bool:
-        return not self._values.isdisjoint((path, *parents(path)))
-
-    def _written_names(self) -> list[str]:
-        """Return what the row names, and what `cp FILE FOLDER` would write."""
-        named = {**self._receipt.files, **self._basis.files}
-        folders = (p for p, version in named.items() if version in (None, FOLDER))
-        files = (p for p, version in named.items() if version and version.is_file)
-        pairs = product(islice(folders, PAIRED_MAX), islice(files, PAIRED_MAX))
-        copies = (os.path.normpath(f"{to}/{os.path.basename(p)}") for to, p in pairs)
-        return [*self._receipt.files, *self._receipt.outputs, *copies]
-
-    def _unseen_changes(self, is_direct: bool) -> dict[str, Change]:
-        """Return what has changed where no delivery tells, as the run's doing."""
-        receipt = self._receipt
-        before = self._before or self._as_added(is_direct)
-        searches = [each for each in receipt.searches if is_direct or is_outside(each)]
-        changes = {}
-        for path in {**before, **self._disk.versions(searches, WATCHED_MAX)}:
-            old, now = before.get(path), self._disk.look(path)
-            if old == now or (old and now and old.is_file and old[:4] == now[:4]):
-                continue
-            if not (self._began_ns or self._is_from_run(now)):
-                if old == UNKNOWN and now and now.is_file:  # perhaps an edited result
-                    self._doubtful.append(path)
-                continue
-            is_equal = bool(old and has_hash(old) and self._disk.has(path, old))
-            is_update = bool(old and now and old.inode not in (0, now.inode))
-            changes[path] = Change(now, old is not None, is_equal, is_update=is_update)
-        return changes
-
-    def _as_added(self, is_direct: bool) -> Versions:
-        """Return the versions of the add, for a run whose start nobody has seen."""
-        before: Versions = dict.fromkeys(self._written_names())
-        for search in self._receipt.searches:
-            before.update(self._store.listing(self._basis_name, search).found)
-        before.update(self._receipt.files)
-        return {p: v for p, v in before.items() if is_direct or is_outside(p)}
-
-    def _is_from_run(self, now: Version | None) -> bool:
-        ended_ns = self._ending.ended_ns
-        if now is None or not now.is_file:
-            return not ended_ns
-        first, last = self._basis.added_ns - TICK_NS, ended_ns or time.time_ns()
-        return first <= now.changed_ns <= last or first <= now.modified_ns <= last
 
     # --- afterwards -------------------------------------------------------------------
 
@@ -448,11 +372,13 @@ class Recorder:
         results = self.results
         added_ns = self._basis.added_ns
         self._store.note_writes(
-            (self._real(path), Write(self._line, added_ns, r.reading, r.version))
+            (self._paths.real(path), Write(self._line, added_ns, r.reading, r.version))
             for path, r in results.items()
         )
         self._store.note_conversions(
-            each._replace(path=self._real(path), version=version._replace(link=""))
+            each._replace(
+                path=self._paths.real(path), version=version._replace(link="")
+            )
             for path, each in self._carried
             if path in results and results[path].reading is Reading.YES
             for version in filter(None, [results[path].version])
@@ -460,4 +386,4 @@ class Recorder:
         # Tasks write a common file every time. So that change was the user's.
         for path in self._basis.files.keys() - results.keys() if self._began_ns else ():
             if self._basis.files[path] not in (None, FOLDER):
-                self._store.forget_write(self._real(path), self._line, added_ns)
+                self._store.forget_write(self._paths.real(path), self._line, added_ns)

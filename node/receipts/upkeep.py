@@ -7,7 +7,7 @@ from itertools import islice
 from typing import Iterator, Sequence
 
 from node.receipts.disk_looks import Disk, is_outside
-from node.receipts.receipt import Receipt, Stage, Version
+from node.receipts.receipt import FOLDER, Receipt, Stage, Version
 from node.receipts.receipt_store import OF_ROW, Line, ReceiptStore, line_of
 
 SAMPLED = 200  # receipts, in which a file of the present directory is looked for
@@ -58,6 +58,16 @@ def _move(store: ReceiptStore, former: str, top: str) -> None:
             store.change(statement, *((to + p[len(start) :], p) for p in paths))
 
 
+def _own_paths(receipt: Receipt) -> list[str]:
+    """Return what keeps a receipt: not a log or a folder that outlasts its files."""
+    common = {path for path, result in receipt.results.items() if result.is_common}
+    found = {
+        path: version for path, version in _files_of(receipt) if path not in common
+    }
+    files = [p for p in found if found[p] != FOLDER or p in receipt.values]
+    return files or list(found)
+
+
 def remove_stale(store: ReceiptStore, keeps_unfinished: bool) -> int:
     """Remove the receipts of which no file exists; return how many tasks had them."""
     count = 0
@@ -68,7 +78,7 @@ def remove_stale(store: ReceiptStore, keeps_unfinished: bool) -> int:
             (*line, key.encode("utf-8", "surrogatepass"), basis)
             for key, basis, receipt in store.of_line(line)
             if not (keeps_unfinished and receipt.stage < Stage.FAILED)
-            if not any(disk.look(path) for path, _ in _files_of(receipt))
+            if not any(map(disk.look, _own_paths(receipt)))
         ]
         store.change(f"DELETE FROM receipts WHERE {OF_ROW} AND basis = ?", *stale)
         count += len(stale)

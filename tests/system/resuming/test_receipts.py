@@ -212,6 +212,15 @@ def test_equal_values_and_numbered_ones_each_have_a_receipt(caller):
 
 
 @at_home
+@DIRECTLY
+def test_an_edit_gets_a_backup_even_if_its_value_has_another_number(caller, direct):
+    resume = f"leoronic_map --resume {direct} 'echo {{#}} >{{}}.out; echo >>log' --"
+    script = f"{resume} b c; echo edit >b.out; {resume} a b c; cat b.out*; ls log*"
+    assert caller.check(script).split() == ["2", "edit", "log"]
+    caller.allow_any_way()
+
+
+@at_home
 def test_two_jobs_write_their_receipts_at_once(caller):
     lines = [f"(cd {d}; {DOUBLE.replace('--name j', '') % ''})" for d in "pq"]
     both = f"{lines[0]} & {lines[1]}; wait $!; leoronic_clean\n"
