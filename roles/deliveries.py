@@ -33,7 +33,7 @@ from node.futures import NEVER
 from node.links.services import Service
 from node.links.streams import Streams
 from node.loop import Loop
-from node.receipts.disk_looks import Disk
+from node.receipts.disk_looks import DiskLooks
 from node.receipts.receipt_store import store_at
 from node.receipts.recording import Recorder, ending_of
 from node.store import Store
@@ -296,7 +296,7 @@ def direct_recorder(
     words = (os.path.expanduser(each.path) for each in found if not each.is_pattern)
     ending = ending_of(record, run_key, list(map(os.path.normpath, words)))
     top, store = real_path(record.home.directory), store_at(owner.config.receipts)
-    disk = Disk(top, store, lambda path: hold.path_of(path) or path)
+    disk = DiskLooks(top, store, lambda path: hold.path_of(path) or path)
     return Recorder(disk, owner.store.contents, ending)
 
 

@@ -17,22 +17,22 @@ from commands.inputs.spelled_paths import Speller, own_program
 from commands.port.remote_work import Json, WorkSite
 from leoronic.shared.tree import real_path
 from node.receipts import upkeep
-from node.receipts.disk_looks import Disk
+from node.receipts.disk_looks import DiskLooks
 from node.receipts.fact_finding import FactFinder, Present
 from node.receipts.receipt import FOLDER, Basis, Stage
 from node.receipts.receipt_store import line_of, store_at
-from node.receipts.recording import Ending, Recorder
-from node.receipts.skipping import RUNS, Facts, Verdict, decide
+from node.receipts.recording import Recorder, RunEnding
+from node.receipts.skipping import RUNS, RowFacts, RowVerdict, decide
 from node.receipts.unseen_writes import WATCHED_MAX
 from node.view.places import is_within_any
 from records.compat import NamedTuple
 from records.noted_disks import parse_disk
 
 
-class Finding(NamedTuple):
+class RowFinding(NamedTuple):
     """The verdict on one row."""
 
-    verdict: Verdict = Verdict.UNKNOWN
+    verdict: RowVerdict = RowVerdict.UNKNOWN
     paths: Sequence[str] = ()  # that have led to it
     task: str = ""  # the key of the task whose receipt has decided
     is_pending: bool = False  # That task has yet to end, or to be delivered.
@@ -44,7 +44,7 @@ class Finding(NamedTuple):
 class _Known(NamedTuple):
     """What is kept of a row's receipt until all have been read."""
 
-    facts: Facts
+    facts: RowFacts
     basis: str
     task: str
     is_pending: bool
@@ -53,14 +53,15 @@ class _Known(NamedTuple):
     has_large_output: bool
 
 
-class _Rows:
+class _JudgedRows:
     """The rows of a request, and the receipts of their line."""
 
     def __init__(self, site: WorkSite, request: InputRequest) -> None:
+        self._site = site
         self._request = request
         self.terms = terms = ReceiptTerms(*request.receipts or ())
         tree = tree_of(site, request)
-        self.disk = Disk(tree.top, store_at(site.receipts))
+        self.disk = DiskLooks(tree.top, store_at(site.receipts))
         self.line = line_of(tree.top, terms.line)
         self._environ = environ_of(site, request)
         home = self._environ.get("HOME") or os.path.expanduser("~")
@@ -73,7 +74,9 @@ class _Rows:
             self.shared = mentions.paths
         self.keys = [terms.key_of(*each) for each in enumerate(request.rows)]
 
-    def judge(self, pending: Mapping[str, str], skips_missing: bool) -> list[Finding]:
+    def judge(
+        self, pending: Mapping[str, str], skips_missing: bool
+    ) -> list[RowFinding]:
         """Return a finding for each row. `pending` has bases, by the keys of rows."""
         request = self._request
         upkeep.follow_move(self.disk, self.line)
@@ -85,7 +88,7 @@ class _Rows:
         has_conversions = self.disk.store.has_conversions(self.line)
         findings = []
         for row, key in enumerate(self.keys):
-            finding = Finding()
+            finding = RowFinding()
             each = known.pop(key, None)
             if each is not None:
                 facts = finder.with_shared(each.facts, each.basis, *each[4:6])
@@ -93,12 +96,12 @@ class _Rows:
                 facts = facts._replace(converted=()) if is_column else facts
                 verdict, paths = decide(facts, skips_missing)
                 about = each.task, each.is_pending, each.has_large_output, facts.missing
-                finding = Finding(verdict, paths, *about)
+                finding = RowFinding(verdict, paths, *about)
                 if is_column:
                     findings.append(finding)
                     continue
             may_be_mixed = (
-                finding.verdict is Verdict.STUCK and len(request.rows[row]) > 1
+                finding.verdict is RowVerdict.STUCK and len(request.rows[row]) > 1
             )
             if has_conversions and (finding.verdict in RUNS or may_be_mixed):
                 finding = self._by_files(finder, row) or finding
@@ -126,17 +129,17 @@ class _Rows:
 
     def _is_alike(self, basis: Basis) -> bool:
         programs = {name: own_program(name, self._environ) for name in basis.programs}
-        variables = variables_read(self._request, basis.variables)
+        variables = variables_read(self._site, self._request, basis.variables)
         now = self.terms.meaning, variables, programs
         return now == (basis.meaning, basis.variables, basis.programs)
 
-    def _is_column(self, row: int, facts: Facts) -> bool:
+    def _is_column(self, row: int, facts: RowFacts) -> bool:
         """Return whether a replaced value is a mere output, as for `cp {1} {2}`."""
         if self.terms.is_list or not (facts.converted and facts.own_change):
             return False
         return facts.own_change in self._speller.spell_values(self._request.rows[row])
 
-    def _by_files(self, finder: FactFinder, row: int) -> Finding | None:
+    def _by_files(self, finder: FactFinder, row: int) -> RowFinding | None:
         """Return a finding if a row's files are results, whichever value made them."""
         values = self._request.rows[row]
         is_list = self.terms.is_list
@@ -145,11 +148,11 @@ class _Rows:
         if not found:
             return None
         spoiled = [path for path, each in found.items() if not each.is_whole]
-        verdict, paths = decide(Facts(spoiled=spoiled, converted=[*found]), False)
+        verdict, paths = decide(RowFacts(spoiled=spoiled, converted=[*found]), False)
         surplus = [value for value, path in zip(values, spelled) if path in found]
         is_mixed = is_list and not spoiled and len(surplus) < len(values)
         task = found[paths[0]].task
-        return Finding(verdict, paths, task, surplus=surplus if is_mixed else ())
+        return RowFinding(verdict, paths, task, surplus=surplus if is_mixed else ())
 
     def mentions(self, row: int) -> list[Mention]:
         """Return what a row names."""
@@ -170,10 +173,10 @@ class _Rows:
 
 
 def judge_rows(site: WorkSite, fields: Json) -> Json:
-    """A remote function: return the time, the damaged stores, and a Finding by row."""
+    """A remote function: return the time, the damaged stores, and a finding by row."""
     request, pending, skips_missing = fields
     checked_ns = time.time_ns()
-    rows = _Rows(site, InputRequest(*request))
+    rows = _JudgedRows(site, InputRequest(*request))
     store = rows.disk.store
     damaged = store.damaged()
     try:
@@ -193,7 +196,7 @@ def leads_to_disk(site: WorkSite, fields: Json) -> Json:
     """
     request = InputRequest(*fields[0])
     noted = parse_disk(fields[1])
-    rows = _Rows(site, request)
+    rows = _JudgedRows(site, request)
     disk = rows.disk
 
     def on_disk(paths: Iterable[str]) -> list[str]:
@@ -216,9 +219,9 @@ def leads_to_disk(site: WorkSite, fields: Json) -> Json:
 def record_ends(site: WorkSite, fields: Json) -> Json:
     """A remote function: complete the receipts of tasks that delivered nothing."""
     directory, endings = fields
-    disk = Disk(real_path(directory), store_at(site.receipts))
+    disk = DiskLooks(real_path(directory), store_at(site.receipts))
     for ending in endings:
-        recorder = Recorder(disk, site.contents, Ending(*ending))
+        recorder = Recorder(disk, site.contents, RunEnding(*ending))
         if recorder.is_promised:
             recorder.classify({})
             recorder.finish()

@@ -14,7 +14,7 @@ from commands.port import remote_work
 from commands.port.call import CallContext
 from commands.port.errors import CommandError
 from node.futures import NEVER, Event, spawn
-from node.receipts.recording import Ending, ending_of
+from node.receipts.recording import RunEnding, ending_of
 from records.record import Record, State
 
 if TYPE_CHECKING:
@@ -29,7 +29,9 @@ class EndedTasks:
     def __init__(self, control: CallContext) -> None:
         self._control = control
         # Each directory has its own requests, so one that hangs holds up no other.
-        self._waiting: dict[tuple[str, str], list[Ending]] = {}  # by node and directory
+        self._waiting: dict[
+            tuple[str, str], list[RunEnding]
+        ] = {}  # by node and directory
         self._sending: set[tuple[str, str]] = set()
         self._sent = Event(control.role.loop.timers)
 

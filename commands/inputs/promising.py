@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import glob
 import os
+import re
 from contextlib import suppress
 from typing import Iterable, Mapping, Sequence
 
@@ -29,27 +30,28 @@ from commands.software.survey import Shell, Survey
 from leoronic.shared.file_status import TICK_NS
 from leoronic.shared.tree import Tree
 from node.contents.manifest import DIGEST
-from node.receipts.disk_looks import Disk, has_hash
+from node.receipts.disk_looks import DiskLooks, has_hash, is_outside
 from node.receipts.own_inputs import is_found
 from node.receipts.receipt import (
     FOLDER,
     UNKNOWN,
     Basis,
-    Listing,
-    Receipt,
-    Version,
+    FileVersion,
+    SearchListing,
+    TaskReceipt,
     Versions,
     short_name,
 )
 from node.receipts.receipt_store import Stored, line_of, store_at
 from node.software.job_setting import OF_ONE_MACHINE
+from node.store.home_variables import HomeVariables
 from records.compat import NamedTuple
 
 WALKED_MAX = 20_000  # files in folders, for one call, besides those that are sent
 
 
 class _Spelled(NamedTuple):
-    """The fields that a Receipt and a Basis have in common."""
+    """The fields that a receipt and a basis have in common."""
 
     files: Versions
     searches: list[str]
@@ -65,10 +67,17 @@ def environ_of(site: WorkSite, request: InputRequest) -> dict[str, str]:
     }
 
 
-def variables_read(request: InputRequest, names: Iterable[str]) -> dict[str, str]:
+def variables_read(
+    site: WorkSite, request: InputRequest, names: Iterable[str]
+) -> dict[str, str]:
     """Return a hash of each variable that the line reads, and of some others."""
     shell = Shell(*request.shell or ())
-    values = shell.variables if shell.sends_variables else {}
+    values = dict(shell.variables if shell.sends_variables else {})
+    staying = HomeVariables(site.state).read(shell.staying) if shell.staying else None
+    if staying is not None:
+        values.update((name, staying.values[name]) for name in staying.secrets)
+        words = set(re.findall(r"\w+", " ".join(request.commands[:1])))
+        names = *names, *words.intersection(staying.secrets)
     return {
         name: short_name(values.get(name))
         for name in (*shell.referred, *names)
@@ -94,7 +103,7 @@ class Promiser:
         self._request = request
         self._terms = ReceiptTerms(*request.receipts or ())
         self._store = store_at(site.receipts)
-        self._disk = Disk(tree.top, self._store)
+        self._disk = DiskLooks(tree.top, self._store)
         self._line = line_of(tree.top, self._terms.line)
         self._added_ns = added_ns
         self._is_past = is_past
@@ -146,6 +155,12 @@ class Promiser:
         mentions = [each for each in mentions if not self._is_shared(each.path, values)]
         sent = [path for path in sent if not self._is_shared(path, values)]
         key = self._terms.key_of(row, values)
+        files, searches, outputs = self._spell(mentions, sent)
+        for path in (*files, *outputs) if self._is_past else ():
+            # Nothing lists a result that was written there directly, and may be gone.
+            if is_outside(path) and self._disk.look(path) is None:
+                if self._disk.changed_ns(path) > self._terms.ended_ns:
+                    files[path] = UNKNOWN
         # A task's record, from which a retry is made, has its columns as one text.
         earlier = self._store.of_row(self._line, key) if self._terms.earlier else ()
         values = (
@@ -154,7 +169,7 @@ class Promiser:
             else self._speller.spell_values(values)
         )
         return Stored(
-            key, self._terms.basis, Receipt(values, *self._spell(mentions, sent))
+            key, self._terms.basis, TaskReceipt(values, files, searches, outputs)
         )
 
     def _make_basis(self, plan: FilePlan, survey: Survey | None) -> Basis:
@@ -163,6 +178,7 @@ class Promiser:
         self._command = earlier.command if earlier else terms.command
         code = plan.code()
         builds = survey.submitter.builds if survey else ()
+        secrets = survey.secrets if survey else ()
         programs = {name: own_program(name, environ) for name, _ in builds}
         mentions = [*plan.shared_mentions, *map(Mention, request.sends), *plan.listed]
         values = request.rows[request.chosen_rows[0]]
@@ -194,7 +210,7 @@ class Promiser:
             is_step=request.has_after,
             runs_code=code.is_run or bool(own),
             checked_ns=terms.checked_ns,
-            variables=variables_read(request, code.variables),
+            variables=variables_read(self._site, request, [*code.variables, *secrets]),
             programs=programs,
             logs=[*terms.logs, *own_logs.logs_of(request.shell_pid)],
             outputs=outputs,
@@ -241,24 +257,22 @@ class Promiser:
             found[path] = self._as_added(path, version)
         if self._is_past:  # What has changed since then counts as new.
             found = {path: v for path, v in found.items() if v != UNKNOWN}
-        self._store.put_listing(self._terms.basis, search, Listing(found, is_cut))
+        self._store.put_listing(self._terms.basis, search, SearchListing(found, is_cut))
 
-    def _version(self, path: str) -> Version | None:
+    def _version(self, path: str) -> FileVersion | None:
         version = self._disk.look(path)
         if version is None and self._is_past:
-            is_touched = self._disk.changed_ns(path) > self._terms.ended_ns
-            was_there = path in self._proofs or (is_touched and ("/" + path)[1] in "/.")
-            return UNKNOWN if was_there else None
+            return UNKNOWN if path in self._proofs else None
         return version and self._as_added(path, version)
 
-    def _as_added(self, path: str, now: Version) -> Version:
+    def _as_added(self, path: str, now: FileVersion) -> FileVersion:
         proof = self._proofs.get(path, "")
         if not now.is_file:
             return now
         version = now._replace(proof=proof) if DIGEST.fullmatch(proof) else now
         if now.changed_ns > self._added_ns - TICK_NS:
             if has_hash(version):  # The file may have changed since it was read.
-                return Version(now.size, proof=proof, link=now.link)
+                return FileVersion(now.size, proof=proof, link=now.link)
             if self._is_past and now.changed_ns > self._added_ns:
                 return UNKNOWN
         return version

@@ -34,7 +34,7 @@ def with_secrets(
 ) -> Survey:
     """Add the secrets that some texts or files mention, unless --env has `given` them.
 
-    Their values count for --resume like those of other variables, in a signed form.
+    Their values count like those of other variables, in a signed form.
     """
     submitter = survey.submitter
     staying = HomeVariables(state).read(submitter.staying)

@@ -24,6 +24,13 @@ def node_with_files(call: Call, record: Record) -> str:
     return "" if node == core.me.node_id else node
 
 
+def is_home_there(call: Call, record: Record) -> bool:
+    """Return whether the machine with a task's directory is connected."""
+    core, node = call.core, record.home.node
+    is_present = core.local_node(node) or node in core.members.present.values()
+    return bool(is_present or core.scheduler.caller_of(record))
+
+
 async def given_variables(call: Call, record: Record) -> Mapping[str, str]:
     """Return the values of a task's --env. Raises SiteUnreachable."""
     file = record.needs.file(GIVEN_NAME)

@@ -20,23 +20,29 @@ from commands.inputs.input_request import InputRequest, ReceiptTerms
 from commands.inputs.promising import Promiser
 from commands.inputs.receipt_terms import key_of_piece, meaning_of
 from commands.inputs.recipe import Recipe, recipe_of
-from commands.inputs.stored_shell import given_variables, node_with_files, stored_shell
+from commands.inputs.stored_shell import (
+    given_variables,
+    is_home_there,
+    node_with_files,
+    stored_shell,
+)
 from commands.inputs.surveying import survey_of
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import CommandError
 from commands.port.remote_work import Json, WorkSite
 from leoronic.shared.file_status import TICK_NS
-from node.contents.manifest import BadManifest, Entry, Kind, read_files
-from node.receipts.disk_looks import Disk
-from node.receipts.own_inputs import Change
-from node.receipts.receipt import UNKNOWN, Stage, Version, short_name
+from node.contents.manifest import NUMBER_MAX, BadManifest, Entry, Kind, read_files
+from node.receipts.disk_looks import DiskLooks
+from node.receipts.own_inputs import PathChange
+from node.receipts.receipt import UNKNOWN, FileVersion, Stage, short_name
 from node.receipts.receipt_store import line_of, store_at
-from node.receipts.recording import Ending, Recorder, change_of, ending_of
+from node.receipts.recording import Recorder, RunEnding, change_of, ending_of
 from node.view.entries import short_hash
 from node.workspace.loading import load_manifest
 from node.workspace.snapshot import layers_of
 from records.compat import NamedTuple
+from records.encoding import string_field
 from records.record import UNFINISHED, Record, State
 from records.tickets import Ticket
 from records.ways import removes_at_home
@@ -84,11 +90,15 @@ async def adopt_among(call: Call, keys: Container[str]) -> None:
     queue = call.core.queue
     for label, members in list(queue.labels.items()):
         is_due = label not in _adopted and any(key in keys for key in members)
-        first = queue.records.get(members[0]) if is_due else None
+        is_due = is_due and members[0] in queue.records
+        is_due = is_due and bool(string_field(queue.records.text(members[0]), "home"))
+        first = queue.records[members[0]] if is_due else None
         if first is not None and is_old(first):
             newest = lookup.newest_tries(call, members)
             await adopt(call, (as_stored(call, r) for r in newest if is_old(r)))
-            if set(UNFINISHED).isdisjoint(newest.states()):
+            if is_home_there(call, first) and set(UNFINISHED).isdisjoint(
+                newest.states()
+            ):
                 _adopted.add(label)
         await call.checkpoint()
 
@@ -99,13 +109,16 @@ async def adopt(call: Call, tasks: Iterable[OldTask]) -> None:
         for some in iter(lambda: list(islice(group, TOGETHER)), []):  # noqa: B023
             call.progress("making receipts for the tasks of an earlier release")
             with suppress(CommandError):
-                await _adopt(call, some)
+                if is_home_there(call, some[0].record):
+                    await _adopt(call, some)
 
 
 async def _adopt(call: Call, tasks: Sequence[OldTask]) -> None:
     first = tasks[0].record
     recipe = recipe_of(first.needs) or Recipe(True, (), ())
     words = first.needs.workspace.recipe if first.needs.workspace else ()
+    is_open = any(task.record.state in UNFINISHED for task in tasks)
+    ends_s = (task.record.ended_at() for task in tasks)
     terms = ReceiptTerms(
         line=short_name(tasks[0].command),
         basis=basis_of(first),
@@ -114,7 +127,7 @@ async def _adopt(call: Call, tasks: Sequence[OldTask]) -> None:
         is_list=recipe.is_grouped or len(tasks[0].values) < 2,
         keys={str(row): task.key for row, task in enumerate(tasks)},
         logs=[word[len("log=") :] for word in words if word.startswith("log=")],
-        ended_ns=int(max(task.record.ended_at() for task in tasks) * 1e9),
+        ended_ns=NUMBER_MAX if is_open else int(max(ends_s) * 1e9),
     )
     request = InputRequest(
         directory=first.home.directory,
@@ -145,7 +158,7 @@ async def _adopt(call: Call, tasks: Sequence[OldTask]) -> None:
 
 async def _end_of(
     call: Call, record: Record, ticket: str, key: str
-) -> tuple[Ending, dict[str, Change]] | None:
+) -> tuple[RunEnding, dict[str, PathChange]] | None:
     """Describe what a task has left at home, if it has ended and that is known."""
     run_key = record.telling_run()
     if record.state not in (State.DONE, State.FAILED) or record.is_away or not run_key:
@@ -189,7 +202,7 @@ def write_receipts(site: WorkSite, fields: Json) -> Json:
     terms = ReceiptTerms(*request.receipts or ())
     tree = tree_of(site, request)
     store = store_at(site.receipts)
-    disk, line = Disk(tree.top, store), line_of(tree.top, terms.line)
+    disk, line = DiskLooks(tree.top, store), line_of(tree.top, terms.line)
     keys = [terms.key_of(*each) for each in enumerate(request.rows)]
     rows = [
         row
@@ -215,19 +228,19 @@ def write_receipts(site: WorkSite, fields: Json) -> Json:
         values = [value for row in request.rows for value in row]
         store.note_fetched(terms.basis, tree.top, _fetched(site, disk, job, values))
     for ending, changes in filter(None, map(ends.__getitem__, rows)):
-        recorder = Recorder(disk, site.contents, Ending(*ending))
+        recorder = Recorder(disk, site.contents, RunEnding(*ending))
         recorder.classify({path: _change(*each) for path, each in changes.items()})
         recorder.finish()
     store.sync()
 
 
-def _change(version: Sequence[object] | None, *rest: bool) -> Change:
-    return Change(Version._make(version) if version else None, *rest)
+def _change(version: Sequence[object] | None, *rest: bool) -> PathChange:
+    return PathChange(FileVersion._make(version) if version else None, *rest)
 
 
 def _fetched(
-    site: WorkSite, disk: Disk, job: str, values: Sequence[str]
-) -> Iterator[tuple[str, Version, None]]:
+    site: WorkSite, disk: DiskLooks, job: str, values: Sequence[str]
+) -> Iterator[tuple[str, FileVersion, None]]:
     """Yield the files that a job has fetched, except those that look like values."""
 
     def look_of(path: str) -> tuple[str, str]:

@@ -51,11 +51,11 @@ class WorkSite(NamedTuple):
     system: str
     site: str = ""  # see Offer
     state: str = ""  # its state directory
-    receipts: str = ""  # the folder of those
     serves_views: bool = False
     parent_at: Callable[[str], ParentTask | None] = lambda root: None  # by view_root
     # For a generator that runs on its caller's node: wait until a reply is wanted.
     await_reader: Callable[[], None] = lambda: None
+    receipts: str = ""  # the folder of its receipts
 
 
 RemoteFunction = Callable[[WorkSite, Json], Json]

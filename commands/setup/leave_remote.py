@@ -25,7 +25,7 @@ from commands.setup.remote_boot import SYSTEMCTL
 from commands.setup.remote_home import FOLDER, STEP, WORK, Invitation
 from node import program
 from node.config import homes
-from node.disk import discard, discard_folder
+from node.disk import discard
 from node.errors import words
 from node.state import state_directory
 from node.update import UpdateError, switching
@@ -189,7 +189,9 @@ def _remove_all(
         _remove_tree(_discarded_state())
     kept = [note for state in states for note in _remove_state(state)]
     for state in states:
-        discard_folder(homes.receipts_for(state, os.path.dirname(STATES), False))
+        receipts = homes.receipts_for(state, os.path.dirname(STATES), False)
+        if os.path.dirname(receipts) == STATES and os.path.isdir(receipts):
+            _remove_tree(receipts)
     discard(join_settings.path_in(FOLDER))
     if is_shared:
         notes = [f"other machines use {STATES}, so the program and the cookie stay"]

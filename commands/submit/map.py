@@ -37,7 +37,7 @@ from commands.submit.resuming import Continuation, Continuing
 from commands.submit.steps import announce, announce_left_out, print_dry_run
 from commands.tasks import wait
 from commands.tasks.redelivery import prepare_to_continue
-from node.receipts.skipping import Verdict
+from node.receipts.skipping import RowVerdict
 from records.needs import Needs
 from records.record import UNFINISHED, Label, NewTask, Record, State
 
@@ -76,7 +76,6 @@ async def map_(call: Call) -> int:
     earlier = await _earlier_tasks(call, options, prefix, home)
     prepared = (await prepare(call, options, sweep)).with_rows(sweep.rows)
     prepared, continuation = await _continue(call, options, prepared, earlier)
-    count = len(prepared.values.rows)
     built = await _build(call, options, prepared, continuation)
     try:
         continuation, label = await _choose_job(
@@ -95,7 +94,7 @@ async def map_(call: Call) -> int:
         is_leaving = any(each in options for each in ("--notify", "--no-wait", "--at"))
         with earlier_jobs.attending(call), _staying(call, label, not is_leaving):
             return await _run_job(
-                call, options, built, continuation, label, count, notification
+                call, options, built, continuation, label, notification
             )
     finally:
         if built.rest is not None:
@@ -205,7 +204,7 @@ async def _choose_job(
     remedy = "repeat it after its end, without --resume"
     asking_receipts.tell_conversions(call, findings, remedy)
     _warn_of_outdated(call, continuation.outdated)
-    is_known = any(each.verdict is not Verdict.UNKNOWN for each in findings)
+    is_known = any(each.verdict is not RowVerdict.UNKNOWN for each in findings)
     if continuation.reused or (resumes and continuation.replaced):
         label = continuation.earlier[0].label
         _explain_continuation(call, label.name, continuation, options)
@@ -225,11 +224,11 @@ async def _run_job(
     built: BuiltTasks,
     continuation: Continuation,
     label: str,
-    count: int,
     notification: Notification,
 ) -> int:
     """Add the tasks that are needed, and wait for the whole job."""
     reused = continuation.reused
+    count = len(continuation.judgement.findings) or len(built.rows)
     is_portion = built.is_portion
     name = Label(label).name
     new = await resuming.new_tasks(call, built, continuation, label)
@@ -408,7 +407,7 @@ def _explain_continuation(
     findings = continuation.judgement.findings
     reused = continuation.reused.values()
     running = sum(continuation.earlier.head(i)[2] in UNFINISHED for i in reused)
-    skipped = Verdict.CURRENT, Verdict.CONVERTED
+    skipped = RowVerdict.CURRENT, RowVerdict.CONVERTED
     done = (
         sum(each.verdict in skipped and not each.surplus for each in findings) - running
     )
@@ -419,7 +418,7 @@ def _explain_continuation(
         call.err(f"skipping {counted(done, unit)} that succeeded before{output}")
     asking_receipts.tell_repeats(call, findings, unit)
     unknown = sum(
-        findings[row].verdict is Verdict.UNKNOWN and row not in continuation.replaced
+        findings[row].verdict is RowVerdict.UNKNOWN and row not in continuation.replaced
         for row in continuation.runs or ()
     )
     if unknown:

@@ -13,7 +13,7 @@ from commands.adding import enqueue
 from commands.following import lost_outputs, reasons, uncollected
 from commands.following.task_list import TaskList
 from commands.inputs import stored_successes
-from commands.inputs.continued_rows import Finding
+from commands.inputs.continued_rows import RowFinding
 from commands.inputs.ended_tasks import ended_tasks
 from commands.port.call import Call
 from commands.port.errors import UsageError
@@ -21,7 +21,7 @@ from commands.submit.asking_receipts import Judgement, judge
 from commands.submit.building import BuiltTasks
 from commands.submit.earlier_jobs import EarlierTasks, match_rows
 from commands.submit.preparing import PreparedCall
-from node.receipts.skipping import OPTIONS, REFUSED, REPLACING, RUNS, Verdict
+from node.receipts.skipping import OPTIONS, REFUSED, REPLACING, RUNS, RowVerdict
 from records.compat import NamedTuple
 from records.digests import unsalted
 from records.needs import LargeData, Needs, StartTime, Workspace
@@ -65,7 +65,7 @@ async def continue_from(
     call: Call, earlier: EarlierTasks, prepared: PreparedCall, how: Continuing
 ) -> Continuation:
     """Decide about each row of a map."""
-    rows = _Rows(call, earlier, prepared, how)
+    rows = _ContinuedRows(call, earlier, prepared, how)
     await rows.ask()
     if how.resumes and _earlier_steps(call, prepared):
         await rows.after_steps()
@@ -82,7 +82,7 @@ def _earlier_steps(call: Call, prepared: PreparedCall) -> list[Record]:
     ]
 
 
-class _Rows:
+class _ContinuedRows:
     """The findings for the rows of a map, and the earlier task of each."""
 
     def __init__(
@@ -192,14 +192,14 @@ class _Rows:
             steps = _earlier_steps(call, self._prepared)
         if not steps:
             return await self._judge()
-        if any(each.verdict is Verdict.CONVERTED for each in findings):
+        if any(each.verdict is RowVerdict.CONVERTED for each in findings):
             raise UsageError(
                 "this line has replaced files that the unfinished tasks of --after may "
                 "make again. Wait for those first"
             )
         for row, finding in enumerate(findings):
-            if finding.verdict is Verdict.CURRENT and not finding.is_pending:
-                findings[row] = Finding(Verdict.CHANGED, [OPTIONS], finding.task)
+            if finding.verdict is RowVerdict.CURRENT and not finding.is_pending:
+                findings[row] = RowFinding(RowVerdict.CHANGED, [OPTIONS], finding.task)
 
     async def continuation(self) -> Continuation:
         """Decide about each row."""
@@ -236,23 +236,23 @@ class _Rows:
             tasks, runs, reused, replaced, self._judgement, outdated, stale, jobs
         )
 
-    async def _final(self, finding: Finding, index: int | None) -> Finding:
+    async def _final(self, finding: RowFinding, index: int | None) -> RowFinding:
         """Amend a finding by what the queue knows of the row's newest task."""
         is_of_job = finding.is_pending or finding.task in self._indexes
         if not (self._how.resumes or (is_of_job and index is not None)):
-            return Finding()
+            return RowFinding()
         if (
-            finding.verdict is not Verdict.CURRENT
+            finding.verdict is not RowVerdict.CURRENT
             or finding.is_pending
             or index is None
         ):
             return finding
         if self._tasks.keys[index] != finding.task:
             if self._tasks.head(index)[2] is not State.DONE:
-                return Finding()  # The user has asked for it again since.
+                return RowFinding()  # The user has asked for it again since.
         elif finding.has_large_output and await self._needs_output(self._tasks[index]):
-            return Finding(
-                Verdict.MISSING, [f"the output of {self._tasks[index].shown}"]
+            return RowFinding(
+                RowVerdict.MISSING, [f"the output of {self._tasks[index].shown}"]
             )
         return finding
 

@@ -14,13 +14,18 @@ from commands.following.lookup import values_of
 from commands.following.task_list import TaskList
 from commands.inputs import chosen_files, report, stored_successes
 from commands.inputs.choosing import first_changed
-from commands.inputs.continued_rows import Finding
+from commands.inputs.continued_rows import RowFinding
 from commands.inputs.copy_plan import Copying
 from commands.inputs.ended_tasks import ended_tasks
-from commands.inputs.input_request import InputRequest, ReceiptTerms
+from commands.inputs.input_request import ChosenInputs, InputRequest, ReceiptTerms
 from commands.inputs.receipt_terms import meaning_of, new_basis
 from commands.inputs.recipe import Recipe, recipe_of
-from commands.inputs.stored_shell import given_variables, node_with_files, stored_shell
+from commands.inputs.stored_shell import (
+    given_variables,
+    is_home_there,
+    node_with_files,
+    stored_shell,
+)
 from commands.port import remote_work
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import Refused, UsageError
@@ -29,7 +34,7 @@ from commands.port.wording import counted
 from commands.submit import asking_receipts, building, machine_check
 from commands.tasks.redelivery import DiskStates, deliver_again
 from node.receipts.receipt import short_name
-from node.receipts.skipping import REFUSED, REPLACING, Verdict
+from node.receipts.skipping import REFUSED, REPLACING, RowVerdict
 from records.compat import NamedTuple
 from records.digests import is_in_place
 from records.ended import INPUT_CHANGED
@@ -125,14 +130,14 @@ def _ticket_of(call: Call, record: Record) -> Ticket:
     return Ticket(line, basis, key or record.value)
 
 
-def _for_whole_group(finding: Finding) -> Finding:
+def _for_whole_group(finding: RowFinding) -> RowFinding:
     """A retry cannot leave out the converted values of a group, as a map does."""
-    return finding._replace(verdict=Verdict.STUCK) if finding.surplus else finding
+    return finding._replace(verdict=RowVerdict.STUCK) if finding.surplus else finding
 
 
 async def _held_back(
     call: Call, records: list[Record], checked: dict[str, int]
-) -> dict[str, Finding]:
+) -> dict[str, RowFinding]:
     """Return the tasks that would run on their own results, by key, and say so.
 
     `checked` gets the time of the question for each home.
@@ -145,7 +150,7 @@ async def _held_back(
     groups: dict[tuple[str, str], list[Record]] = defaultdict(list)
     for record in records:
         groups[record.home, _ticket_of(call, record).line].append(record)
-    held: dict[str, Finding] = {}
+    held: dict[str, RowFinding] = {}
     for (home, line), group in groups.items():
         keys = {str(row): _ticket_of(call, r).key for row, r in enumerate(group)}
         request = InputRequest(
@@ -156,7 +161,7 @@ async def _held_back(
         )
         node = node_with_files(call, group[0])
         with suppress(SiteUnreachable):  # Its stored inputs are used then.
-            if line:
+            if line and is_home_there(call, group[0]):
                 judgement = await asking_receipts.judge(call, node, request, {}, True)
                 asking_receipts.tell_damage(call, judgement)
                 checked[home] = judgement.checked_ns
@@ -350,6 +355,20 @@ async def _read_inputs(
     return renewed
 
 
+def _terms(
+    group: _Group, first: Record, tickets: Sequence[Ticket], checked_ns: int
+) -> ReceiptTerms:
+    """Return the terms of new receipts for the rows of some earlier tickets."""
+    return ReceiptTerms(
+        line=group.line,
+        basis=new_basis(),
+        meaning=meaning_of(first.needs, group.no_send, group.sends),
+        keys={str(row): ticket.key for row, ticket in enumerate(tickets)},
+        checked_ns=checked_ns,
+        earlier=tickets[0].basis,
+    )
+
+
 async def _renew(
     call: Call, group: _Group, records: list[Record], checked_ns: int
 ) -> dict[str, Needs]:
@@ -364,14 +383,7 @@ async def _renew(
         await call.checkpoint()
     earlier = call.core.chains.ancestry(records[0].needs.after)
     tickets = [_ticket_of(call, record) for record in records]
-    terms = ReceiptTerms(
-        line=group.line,
-        basis=new_basis(),
-        meaning=meaning_of(records[0].needs, group.no_send, group.sends),
-        keys={str(row): ticket.key for row, ticket in enumerate(tickets)},
-        checked_ns=checked_ns,
-        earlier=tickets[0].basis,
-    )
+    terms = _terms(group, records[0], tickets, checked_ns)
     request = InputRequest(
         directory=records[0].home.directory,
         commands=[record.command for record in records],
@@ -412,11 +424,15 @@ async def _renew(
             needs = building.with_profile(needs, submitter, survey)
         renewed[record.key] = building.with_inputs(needs, recipe, reply, index)
         await call.checkpoint()
+    _tell_of_files(call, reply)
+    return renewed
+
+
+def _tell_of_files(call: Call, reply: ChosenInputs) -> None:
     if any(omission.is_named for omission in report.omissions(reply)):
         call.err(report.summary(reply))
     if reply.copies.in_place_bytes:
         call.err(report.copy_note(reply.copies))
-    return renewed
 
 
 def _copying(records: list[Record]) -> Copying:

@@ -51,8 +51,8 @@ from node.legacy.format4 import result_of_full_view
 from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Loop
-from node.receipts.disk_looks import Disk
-from node.receipts.recording import Ending, Recorder
+from node.receipts.disk_looks import DiskLooks
+from node.receipts.recording import Recorder, RunEnding
 from node.transfer.fetching import STALL_S, Transfers
 from node.view.directory_index import Scope, parse_index
 from node.workspace.loading import load_manifest
@@ -101,7 +101,7 @@ class DeliveryRequest(NamedTuple):
     is_lasting: bool = False
     disks: Disks = ()  # Nothing is written at the mount points of those that are away.
     was_blocked: bool = False
-    ending: Ending | None = None  # for its receipt, if this is its final result
+    ending: RunEnding | None = None  # for its receipt, if this is its final result
 
 
 class Route(NamedTuple):
@@ -338,8 +338,8 @@ class Deliveries:
         store = self._site.receipts
         if request.ending is None or store is None:
             return None
-        ending = Ending(*request.ending)._replace(added_ns=request.origin.added_ns)
-        return Recorder(Disk(top, store), self._contents, ending)
+        ending = RunEnding(*request.ending)._replace(added_ns=request.origin.added_ns)
+        return Recorder(DiskLooks(top, store), self._contents, ending)
 
     @contextmanager
     def _referring_to_files(

@@ -27,7 +27,7 @@ from node.receipts.receipt import (
     LINK_SIZE,
     UNKNOWN,
     UNKNOWN_SIZE,
-    Version,
+    FileVersion,
     Versions,
     short_name,
 )
@@ -38,7 +38,7 @@ from records.digests import is_in_place
 LOOKS_PER_LISTING = 50  # After so many files, a folder is searched for databases' logs.
 
 
-def has_hash(version: Version) -> bool:
+def has_hash(version: FileVersion) -> bool:
     """Return whether a version's proof is the hash of its whole file."""
     return bool(DIGEST.fullmatch(version.proof)) and not is_in_place(version.proof)
 
@@ -48,7 +48,7 @@ def is_outside(path: str) -> bool:
     return path.startswith(("/", "../"))
 
 
-class Disk:
+class DiskLooks:
     """Looks at paths from the directory `top`, which has no links.
 
     It remembers where folders lead, so it serves one call or one delivery. `reach`
@@ -89,7 +89,7 @@ class Disk:
         place = self.place(path)
         return real_path(place) if os.path.islink(place) else place
 
-    def look(self, path: str) -> Version | None:
+    def look(self, path: str) -> FileVersion | None:
         """Return the version of what is at a path, without a proof."""
         full = self._reach(self.full(path))
         link = ""
@@ -100,13 +100,13 @@ class Disk:
                 status = os.stat(full)
         except OSError as error:
             if link:
-                return Version(LINK_SIZE, link=link)
+                return FileVersion(LINK_SIZE, link=link)
             is_absent = error.errno in ABSENT or isinstance(error, PermissionError)
             return None if is_absent else UNKNOWN
         except ValueError:  # A value may be any text.
             return None
         if stat.S_ISREG(status.st_mode):
-            return Version(*stamp_of(status), "", link)
+            return FileVersion(*stamp_of(status), "", link)
         return FOLDER if stat.S_ISDIR(status.st_mode) else UNKNOWN
 
     def changed_ns(self, path: str) -> int:
@@ -116,7 +116,7 @@ class Disk:
                 return stamp_of(os.lstat(self.full(each))).changed_ns
         return 0
 
-    def with_hash(self, path: str, version: Version) -> Version:
+    def with_hash(self, path: str, version: FileVersion) -> FileVersion:
         """Return the version of a file with its hash, if it can be read."""
         with suppress(OSError):
             return version._replace(proof=self._hash_of(self.full(path)))
@@ -130,7 +130,7 @@ class Disk:
         with sqlite_files.whole_copy(real, scratch) as copy:
             return digest_of_all(unchanging_pieces(copy))
 
-    def has_log(self, path: str, version: Version) -> bool:
+    def has_log(self, path: str, version: FileVersion) -> bool:
         """Return whether a file is a database of which a part is in another file."""
         if version.link:
             return sqlite_files.has_log(self.real(path))
@@ -145,7 +145,7 @@ class Disk:
                     self._logs[folder] = any([n.endswith(endings) for n in names])
         return self._logs.get(folder, True) and sqlite_files.has_log(self.full(path))
 
-    def has(self, path: str, known: Version | None) -> bool:
+    def has(self, path: str, known: FileVersion | None) -> bool:
         """Return whether a path has a version. That may take reading the file."""
         now = self.look(path)
         if now is None or known is None:
@@ -164,7 +164,7 @@ class Disk:
             return now.size == known.size and self._has_contents(self.full(path), known)
         return False
 
-    def _has_contents(self, full: str, known: Version) -> bool:
+    def _has_contents(self, full: str, known: FileVersion) -> bool:
         status = os.stat(full)
         stamp = stamp_of(status)
         name = short_name(known, stamp)
@@ -200,7 +200,7 @@ class Disk:
             self.store.note_conversions(each._replace(path=real) for each in moved)
         return found
 
-    def search(self, pattern: str) -> Iterator[tuple[str, Version]]:
+    def search(self, pattern: str) -> Iterator[tuple[str, FileVersion]]:
         """Yield what a pattern matches, and all that is in the folders among that."""
         start = "" if pattern[:1] == "/" else self._prefix
         found = glob.glob(glob.escape(start) + pattern, recursive=True)

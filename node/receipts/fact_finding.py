@@ -24,19 +24,19 @@ from typing import Callable, Collection, Iterable, Mapping, Sequence, TypeVar, c
 
 from node.contents.manifest import parents
 from node.contents.spelling import without_backup_ending
-from node.receipts.disk_looks import Disk
+from node.receipts.disk_looks import DiskLooks
 from node.receipts.own_inputs import kind_of
 from node.receipts.receipt import (
     FOLDER,
     Basis,
-    Reading,
-    Receipt,
-    Result,
+    FileVersion,
+    LeftFile,
+    ReadBefore,
     Stage,
-    Version,
+    TaskReceipt,
 )
 from node.receipts.receipt_store import Conversion, Line, Stored
-from node.receipts.skipping import OPTIONS, Facts
+from node.receipts.skipping import OPTIONS, RowFacts
 from records.compat import NamedTuple
 
 F = TypeVar("F", bound=Callable[..., object])
@@ -63,7 +63,7 @@ def _stem(path: str) -> str:
 class FactFinder:
     """Finds the facts for one line. All its receipts go to `take_in` first."""
 
-    def __init__(self, disk: Disk, line: Line, present: Present) -> None:
+    def __init__(self, disk: DiskLooks, line: Line, present: Present) -> None:
         self._disk = disk
         self._store = disk.store
         self._line = line
@@ -76,7 +76,7 @@ class FactFinder:
         self.basis = _cached(self._store.basis)
         self._shared_change = _cached(self._find_shared_change)
         self._search_change = _cached(self._find_search_change)
-        self._search: Callable[[str], dict[str, Version]] = lru_cache(maxsize=8)(
+        self._search: Callable[[str], dict[str, FileVersion]] = lru_cache(maxsize=8)(
             lambda each: dict(disk.search(each))
         )
         self._is_written = _cached(self._find_written)
@@ -86,7 +86,7 @@ class FactFinder:
         self._stems = _cached(self._find_stems)
         self._span_ends = _cached(self._find_span_ends)
 
-    def take_in(self, receipt: Receipt) -> None:
+    def take_in(self, receipt: TaskReceipt) -> None:
         """Learn which paths belong to a row."""
         self._results.update(receipt.results)
         for path, version in receipt.files.items():
@@ -101,7 +101,7 @@ class FactFinder:
 
     # --- one row ----------------------------------------------------------------------
 
-    def own_facts(self, stored: Stored, is_pending: bool) -> Facts:
+    def own_facts(self, stored: Stored, is_pending: bool) -> RowFacts:
         """Compare the files that only one row has, except those of its searches.
 
         For a task that `is_pending`, the facts are as if it had succeeded.
@@ -110,15 +110,15 @@ class FactFinder:
         stage, results = receipt.stage, receipt.results
         if stage is Stage.RUNNING:
             touched = [] if is_pending else self._touched_values(receipt)
-            return Facts(is_pending, spoiled=touched)
+            return RowFacts(is_pending, spoiled=touched)
         if stage is Stage.PLACING:
             results = {p: r for p, r in results.items() if self._disk.has(p, r.version)}
         facts = self._compare_results(results, stored.basis, stage)
         if stage is Stage.FAILED:
-            return Facts(spoiled=facts.converted)
+            return RowFacts(spoiled=facts.converted)
         if len(results) < len(receipt.results) and not is_pending:
             unplaced = min(receipt.results.keys() - results.keys())
-            return Facts(converted=facts.converted, own_change=unplaced)
+            return RowFacts(converted=facts.converted, own_change=unplaced)
         for path, version in () if facts.own_change else receipt.files.items():
             if not (path in results or self._disk.has(path, version)):
                 is_result = self._disk.real(path) in map(self._disk.place, results)
@@ -127,8 +127,8 @@ class FactFinder:
         return facts
 
     def _compare_results(
-        self, results: Mapping[str, Result], basis: str, stage: Stage
-    ) -> Facts:
+        self, results: Mapping[str, LeftFile], basis: str, stage: Stage
+    ) -> RowFacts:
         disk = self._disk
         converted, missing, overwritten = [], [], []
         change = ""
@@ -146,14 +146,16 @@ class FactFinder:
                     continue
                 elif self._is_overwritten(path, version, basis):
                     overwritten.append(path)
-                elif result.reading is Reading.POSSIBLE and not disk.has(path, version):
+                elif result.reading is ReadBefore.POSSIBLE and not disk.has(
+                    path, version
+                ):
                     change = path
         if converted:  # The loss of a common log must not hold up a whole library.
             missing = [path for path in missing if not results[path].is_common]
             overwritten = [path for path in overwritten if not results[path].is_common]
-        return Facts(True, (), converted, change, "", missing, overwritten)
+        return RowFacts(True, (), converted, change, "", missing, overwritten)
 
-    def _is_as_left(self, path: str, result: Result, stage: Stage) -> bool:
+    def _is_as_left(self, path: str, result: LeftFile, stage: Stage) -> bool:
         version = result.version
         if stage is not Stage.FAILED and self._disk.has(path, version):
             return True
@@ -162,7 +164,7 @@ class FactFinder:
         found = self._disk.conversions_at(path)  # Another task may have read it since.
         return any(each.kind.startswith(self._line.name) for each in found)
 
-    def _touched_values(self, receipt: Receipt) -> list[str]:
+    def _touched_values(self, receipt: TaskReceipt) -> list[str]:
         """Return the values' files that a direct run may have left half written."""
         touched = []
         for path in filter(receipt.files.get, receipt.values):
@@ -171,11 +173,11 @@ class FactFinder:
                 touched += [] if self._disk.has(path, known) else [path]
         return touched
 
-    def _is_overwritten(self, path: str, version: Version, basis_name: str) -> bool:
+    def _is_overwritten(self, path: str, version: FileVersion, basis_name: str) -> bool:
         disk = self._disk
         basis = self.basis(basis_name)
         for each in self._store.writes_at(disk.real(path), disk.look(path)):
-            if each.line != self._line and each.reading is not Reading.YES:
+            if each.line != self._line and each.reading is not ReadBefore.YES:
                 is_later = basis is None or each.added_ns > basis.added_ns
                 if is_later or disk.has(path, each.version):
                     is_equal = each.version and each.version.proof == version.proof
@@ -218,8 +220,8 @@ class FactFinder:
     # --- what rows share --------------------------------------------------------------
 
     def with_shared(
-        self, facts: Facts, basis: str, searches: Sequence[str], sees_nearby: bool
-    ) -> Facts:
+        self, facts: RowFacts, basis: str, searches: Sequence[str], sees_nearby: bool
+    ) -> RowFacts:
         """After the last `take_in`: complete the facts of a row."""
         for search in () if facts.own_change else searches:
             change = self._search_change(basis, search, False)
@@ -270,7 +272,7 @@ class FactFinder:
         return ""
 
     def _touched_among(
-        self, paths: Iterable[str], now: Mapping[str, Version], since_ns: int
+        self, paths: Iterable[str], now: Mapping[str, FileVersion], since_ns: int
     ) -> set[str]:
         """Return the files with later times, and the folders that have lost one."""
         touched = {path for path, version in now.items() if version[2] > since_ns}

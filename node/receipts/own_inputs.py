@@ -25,14 +25,21 @@ from typing import Collection, Iterable, Mapping, Sequence
 
 from node.contents.manifest import parents
 from node.contents.repositories import root_of
-from node.receipts.receipt import Basis, Reading, Receipt, Result, Version, short_name
+from node.receipts.receipt import (
+    Basis,
+    FileVersion,
+    LeftFile,
+    ReadBefore,
+    TaskReceipt,
+    short_name,
+)
 from records.compat import NamedTuple
 
 
-class Change(NamedTuple):
+class PathChange(NamedTuple):
     """What a run has done at one path."""
 
-    version: Version | None  # afterwards
+    version: FileVersion | None  # afterwards
     had_file: bool = False
     is_equal: bool = False  # It has written the same contents again.
     is_append: bool = False
@@ -47,12 +54,12 @@ def is_found(path: str, searches: Sequence[str]) -> bool:
 
 
 def results_of(
-    changes: Mapping[str, Change],
-    receipt: Receipt,
+    changes: Mapping[str, PathChange],
+    receipt: TaskReceipt,
     basis: Basis,
     values: Collection[str],
-    earlier: Mapping[str, Result],
-) -> dict[str, Result]:
+    earlier: Mapping[str, LeftFile],
+) -> dict[str, LeftFile]:
     """Return a task's results, given its `values` as paths and its row's last ones."""
     files = (
         path for path, version in receipt.files.items() if version and version[0] >= 0
@@ -66,23 +73,23 @@ def results_of(
         is_value = any(each in values for each in (path, *parents(path)))
         is_common = not (is_named or is_value) and (path in shared or change.is_append)
         if not change.had_file or (path in earlier and not earlier[path].reading):
-            reading = Reading.NO
+            reading = ReadBefore.NO
         elif change.is_append or change.version is None:
-            reading = Reading.YES
+            reading = ReadBefore.YES
         elif change.was_read is not None:
-            reading = Reading.YES if change.was_read else Reading.NO
+            reading = ReadBefore.YES if change.was_read else ReadBefore.NO
         elif is_value:
-            reading = Reading.YES
+            reading = ReadBefore.YES
         elif path in receipt.outputs or path in basis.outputs:
-            reading = Reading.NO
+            reading = ReadBefore.NO
         elif is_common or not is_sole:
-            reading = Reading.UNLIKELY
+            reading = ReadBefore.UNLIKELY
         else:
-            reading = Reading.YES if change.is_update else Reading.POSSIBLE
+            reading = ReadBefore.YES if change.is_update else ReadBefore.POSSIBLE
         is_own = (is_value or (is_sole and not is_common)) and not root_of(path)
-        is_converted = is_own and reading is Reading.YES
+        is_converted = is_own and reading is ReadBefore.YES
         if not (is_converted and change.is_equal):  # That is still an input.
-            results[path] = Result(change.version, reading, is_converted, is_common)
+            results[path] = LeftFile(change.version, reading, is_converted, is_common)
     return results
 
 

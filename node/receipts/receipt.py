@@ -14,11 +14,11 @@ from typing import Dict, Mapping, Optional, Sequence
 from leoronic.shared.file_status import Stamp
 from records.compat import NamedTuple
 
-# These stand in `Version.size` for what is not a regular file.
+# These stand in `FileVersion.size` for what is not a regular file.
 FOLDER_SIZE, LINK_SIZE, UNKNOWN_SIZE = -1, -2, -3
 
 
-class Version(NamedTuple):
+class FileVersion(NamedTuple):
     """How a path looked. Its times and inode are 0 if only the `proof` may decide."""
 
     size: int
@@ -40,12 +40,12 @@ class Version(NamedTuple):
         return self.size >= 0
 
 
-FOLDER = Version(FOLDER_SIZE)
-UNKNOWN = Version(UNKNOWN_SIZE)  # It equals no version, not even itself.
-Versions = Dict[str, Optional[Version]]  # by path; None: nothing was there
+FOLDER = FileVersion(FOLDER_SIZE)
+UNKNOWN = FileVersion(UNKNOWN_SIZE)  # It equals no version, not even itself.
+Versions = Dict[str, Optional[FileVersion]]  # by path; None: nothing was there
 
 
-class Reading(IntEnum):
+class ReadBefore(IntEnum):
     """Whether a task has read the file whose place its result took."""
 
     NO = 0
@@ -54,11 +54,11 @@ class Reading(IntEnum):
     YES = 3
 
 
-class Result(NamedTuple):
+class LeftFile(NamedTuple):
     """What a task has left at a path."""
 
-    version: Version | None  # None: it has removed the file
-    reading: Reading = Reading.NO
+    version: FileVersion | None  # None: it has removed the file
+    reading: ReadBefore = ReadBefore.NO
     is_converted: bool = False  # The file there was the task's own input.
     is_common: bool = False  # The other tasks of its map may write it too.
 
@@ -73,22 +73,22 @@ class Stage(IntEnum):
     DONE = 4
 
 
-class Receipt(NamedTuple):
+class TaskReceipt(NamedTuple):
     """One task. What it shares with the other tasks of its call is in a Basis."""
 
     values: Sequence[str]  # each spelled as a path, if it could be one
     files: Versions  # those that only its own row names, as of the add
-    searches: Sequence[str] = ()  # likewise the folders and patterns; see Listing
+    searches: Sequence[str] = ()  # likewise the folders and patterns; see SearchListing
     outputs: Sequence[str] = ()  # the paths to which its row redirects
     stage: Stage = Stage.PROMISED
     task: str = ""  # its key
-    results: Mapping[str, Result] = {}
+    results: Mapping[str, LeftFile] = {}
     sees_nearby: bool = False  # Nothing observed which of those files it has read.
     has_large_output: bool = False
     span_ns: Sequence[int] = ()  # when a direct run began and ended
 
 
-class Listing(NamedTuple):
+class SearchListing(NamedTuple):
     """What a folder had, or a pattern matched, at an add."""
 
     found: Versions
@@ -123,7 +123,7 @@ def short_name(*facts: object) -> str:
     return sha256(ascii(facts).encode()).hexdigest()[:16]
 
 
-def encode(stored: Receipt | Listing | Basis | Version | None) -> str:
+def encode(stored: TaskReceipt | SearchListing | Basis | FileVersion | None) -> str:
     """Return the text that the store keeps."""
     return json.dumps(stored, separators=(",", ":"))
 
@@ -131,35 +131,35 @@ def encode(stored: Receipt | Listing | Basis | Version | None) -> str:
 # The decoders raise ValueError or TypeError.
 
 
-def _version(fields: Sequence[object] | None) -> Version | None:
-    return None if fields is None else Version._make(fields)
+def _version(fields: Sequence[object] | None) -> FileVersion | None:
+    return None if fields is None else FileVersion._make(fields)
 
 
 def _versions(stored: Mapping[str, Sequence[object] | None]) -> Versions:
     return {path: _version(fields) for path, fields in stored.items()}
 
 
-def decode_version(text: str) -> Version | None:
+def decode_version(text: str) -> FileVersion | None:
     """Undo `encode`."""
     return _version(json.loads(text))
 
 
-def decode_receipt(text: str) -> Receipt:
+def decode_receipt(text: str) -> TaskReceipt:
     """Undo `encode`."""
     values, files, searches, outputs, stage, task, results, *rest = json.loads(text)
     results = {
-        path: Result(_version(version), _READINGS[reading], is_converted, is_common)
+        path: LeftFile(_version(version), _READINGS[reading], is_converted, is_common)
         for path, (version, reading, is_converted, is_common) in results.items()
     }
     files = _versions(files)
     stage = _STAGES[stage]
-    return Receipt(values, files, searches, outputs, stage, task, results, *rest)
+    return TaskReceipt(values, files, searches, outputs, stage, task, results, *rest)
 
 
-def decode_listing(text: str) -> Listing:
+def decode_listing(text: str) -> SearchListing:
     """Undo `encode`."""
     found, is_cut = json.loads(text)
-    return Listing(_versions(found), is_cut)
+    return SearchListing(_versions(found), is_cut)
 
 
 def decode_basis(text: str) -> Basis:
@@ -168,4 +168,4 @@ def decode_basis(text: str) -> Basis:
     return Basis._make([*first, *map(_versions, (files, code, nearby))])
 
 
-_READINGS, _STAGES = list(Reading), list(Stage)  # Calling an Enum is slow.
+_READINGS, _STAGES = list(ReadBefore), list(Stage)  # Calling an Enum is slow.

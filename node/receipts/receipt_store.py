@@ -28,11 +28,11 @@ from typing import Callable, Iterable, Iterator, Sequence, TypeVar
 from node.disk import no_space, sync
 from node.receipts.receipt import (
     Basis,
-    Listing,
-    Reading,
-    Receipt,
+    FileVersion,
+    ReadBefore,
+    SearchListing,
     Stage,
-    Version,
+    TaskReceipt,
     decode_basis,
     decode_listing,
     decode_receipt,
@@ -96,16 +96,16 @@ class Stored(NamedTuple):
 
     key: str
     basis: str
-    receipt: Receipt
+    receipt: TaskReceipt
 
 
-class Write(NamedTuple):
+class LastWrite(NamedTuple):
     """What a line has last left at a path."""
 
     line: Line
     added_ns: int
-    reading: Reading
-    version: Version | None
+    reading: ReadBefore
+    version: FileVersion | None
 
 
 class Conversion(NamedTuple):
@@ -117,7 +117,7 @@ class Conversion(NamedTuple):
     task: str
     is_whole: bool  # The task has succeeded.
     noted_ns: int
-    version: Version
+    version: FileVersion
 
 
 def _key(text: str) -> bytes:
@@ -128,9 +128,9 @@ def _text(key: bytes) -> str:
     return key.decode("utf-8", "surrogatepass")
 
 
-def _numbers(version: Version | None) -> tuple[int, int, int]:
+def _numbers(version: FileVersion | None) -> tuple[int, int, int]:
     """Return the size, the time and the inode, in the range that SQLite has."""
-    size, modified_ns, _, inode = (version or Version(0)).stamp.reduced()
+    size, modified_ns, _, inode = (version or FileVersion(0)).stamp.reduced()
     return size, modified_ns, inode
 
 
@@ -138,16 +138,18 @@ def _stored(key: bytes, basis: str, body: str) -> Stored:
     return Stored(_text(key), basis, decode_receipt(body))
 
 
-def _write(place: str, line: str, added_ns: int, reading: int, version: str) -> Write:
-    return Write(Line(place, line), added_ns, Reading(reading), decode_version(version))
+def _write(
+    place: str, line: str, added_ns: int, reading: int, version: str
+) -> LastWrite:
+    return LastWrite(
+        Line(place, line), added_ns, ReadBefore(reading), decode_version(version)
+    )
 
 
-def _conversion(
-    path: bytes, kind: str, key: bytes, task: str, whole: int, noted_ns: int, text: str
-) -> Conversion:
-    version = Version._make(decode_version(text) or ())
-    names = os.fsdecode(path), kind, _text(key), task
-    return Conversion(*names, bool(whole), noted_ns, version)
+def _conversion(path: bytes, key: bytes, version: str, *rest: object) -> Conversion:
+    kind, task, is_whole, noted_ns = rest
+    fields = os.fsdecode(path), kind, _text(key), task, bool(is_whole), noted_ns
+    return Conversion._make([*fields, FileVersion._make(decode_version(version) or ())])
 
 
 class ReceiptStore:
@@ -341,21 +343,21 @@ class ReceiptStore:
             self._latest_basis = name, found[0]
         return found[0] if found else None
 
-    def put_listing(self, basis: str, search: str, listing: Listing) -> None:
+    def put_listing(self, basis: str, search: str, listing: SearchListing) -> None:
         """Store what a search has found for a basis, unless that is known."""
         row = basis, os.fsencode(search), encode(listing)
         self.change("INSERT OR IGNORE INTO listings VALUES (?, ?, ?)", row)
 
-    def listing(self, basis: str, search: str) -> Listing:
+    def listing(self, basis: str, search: str) -> SearchListing:
         """Return what a search has found for a basis."""
         query = "SELECT body FROM listings WHERE basis = ? AND search = ?"
         found = self.query(query, [basis, os.fsencode(search)], decode_listing)
-        return found[0] if found else Listing({})
+        return found[0] if found else SearchListing({})
 
     # --- what tasks have read ---------------------------------------------------------
 
     def note_fetched(
-        self, basis: str, top: str, files: Iterable[tuple[str, Version, str | None]]
+        self, basis: str, top: str, files: Iterable[tuple[str, FileVersion, str | None]]
     ) -> None:
         """Note the files that tasks were given, and any checksums. Raises nothing.
 
@@ -374,7 +376,7 @@ class ReceiptStore:
         except OSError:
             self.incomplete.add(basis)
 
-    def fetched(self, basis: str) -> list[tuple[str, Version | None]]:
+    def fetched(self, basis: str) -> list[tuple[str, FileVersion | None]]:
         """Return the files that views have given to the tasks of a basis."""
         return self.query(
             "SELECT path, version FROM fetched WHERE basis = ?",
@@ -390,7 +392,7 @@ class ReceiptStore:
             self.change("INSERT INTO reads VALUES (?, ?, ?)", row)
 
     def reads(self, name: str) -> list[str]:
-        """Return the checksums for a `Version.proof`, as texts of seen_bytes.py."""
+        """Return the checksums for a `FileVersion.proof`, as texts of seen_bytes.py."""
         return self.query("SELECT seen FROM reads WHERE name = ?", [name], str)
 
     def note_equal(self, name: str) -> None:
@@ -404,7 +406,7 @@ class ReceiptStore:
 
     # --- what tasks have written ------------------------------------------------------
 
-    def note_writes(self, writes: Iterable[tuple[str, Write]]) -> None:
+    def note_writes(self, writes: Iterable[tuple[str, LastWrite]]) -> None:
         """Note what lines have left at some real paths."""
         rows = [
             (
@@ -426,7 +428,7 @@ class ReceiptStore:
             (os.fsencode(path), *line, added_ns),
         )
 
-    def writes_at(self, path: str, now: Version | None = None) -> list[Write]:
+    def writes_at(self, path: str, now: FileVersion | None = None) -> list[LastWrite]:
         """Return what each line has last left at a real path.
 
         The writes of a file with the same name and time as `now` are included, since
@@ -450,9 +452,9 @@ class ReceiptStore:
             "REPLACE INTO converted VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", *rows
         )
 
-    def conversions_like(self, path: str, now: Version) -> list[Conversion]:
+    def conversions_like(self, path: str, now: FileVersion) -> list[Conversion]:
         """Return those of a file's size that have its real path, time or inode."""
-        query = """SELECT path, kind, key, task, is_whole, noted_ns, version
+        query = """SELECT path, key, version, kind, task, is_whole, noted_ns
             FROM converted WHERE (path = ?1 AND size = ?2)
             OR (modified_ns = ?3 AND size = ?2) OR (inode = ?4 AND size = ?2)
             ORDER BY rowid DESC"""

@@ -20,20 +20,20 @@ from node.contents.content_store import ContentStore
 from node.contents.manifest import Entry, Kind, Writing
 from node.contents.repositories import root_of
 from node.contents.unsent_versions import PREFIX, was_read
-from node.receipts.disk_looks import Disk, is_outside
-from node.receipts.own_inputs import Change, kind_of, results_of
+from node.receipts.disk_looks import DiskLooks, is_outside
+from node.receipts.own_inputs import PathChange, kind_of, results_of
 from node.receipts.receipt import (
     FOLDER,
     LINK_SIZE,
     UNKNOWN,
     Basis,
-    Reading,
-    Receipt,
-    Result,
+    FileVersion,
+    LeftFile,
+    ReadBefore,
     Stage,
-    Version,
+    TaskReceipt,
 )
-from node.receipts.receipt_store import Conversion, Stored, Write, line_of
+from node.receipts.receipt_store import Conversion, LastWrite, Stored, line_of
 from node.receipts.task_paths import TaskPaths
 from node.receipts.unseen_writes import UnseenWrites
 from node.workspace.cache_names import is_cache
@@ -50,7 +50,7 @@ UNPROVEN = (
 )
 
 
-class Ending(NamedTuple):
+class RunEnding(NamedTuple):
     """What a receipt needs to know about a run."""
 
     ticket: str  # see records/tickets.py
@@ -67,10 +67,10 @@ class Ending(NamedTuple):
     ended_ns: int = 0  # if it ran long ago: later changes are not its own
 
 
-def ending_of(record: Record, run_key: str, named: Sequence[str] = ()) -> Ending:
+def ending_of(record: Record, run_key: str, named: Sequence[str] = ()) -> RunEnding:
     """Describe a run."""
     run = record.runs[run_key]
-    return Ending(
+    return RunEnding(
         ticket=record.needs.ticket,
         value=record.value,
         task=record.key,
@@ -85,19 +85,19 @@ def ending_of(record: Record, run_key: str, named: Sequence[str] = ()) -> Ending
     )
 
 
-def _reaches_outside(receipt: Receipt, basis: Basis) -> bool:
+def _reaches_outside(receipt: TaskReceipt, basis: Basis) -> bool:
     paths = *receipt.files, *receipt.searches, *receipt.outputs, *basis.files
     return any(map(is_outside, paths))
 
 
-def change_of(entry: Entry) -> Change:
+def change_of(entry: Entry) -> PathChange:
     """Describe an entry of a result."""
     versions = {
-        Kind.FILE: Version(entry.size, entry.time_ns, proof=entry.digest),
-        Kind.LINK: Version(LINK_SIZE, link=entry.target),
+        Kind.FILE: FileVersion(entry.size, entry.time_ns, proof=entry.digest),
+        Kind.LINK: FileVersion(LINK_SIZE, link=entry.target),
         Kind.DIRECTORY: FOLDER,
     }
-    return Change(
+    return PathChange(
         version=versions.get(entry.kind),
         had_file=bool(entry.base),
         is_equal=entry.version == entry.base,
@@ -111,8 +111,10 @@ def change_of(entry: Entry) -> Change:
 class Recorder:
     """Records one run. Its methods take paths as a result has them."""
 
-    def __init__(self, disk: Disk, contents: ContentStore, ending: Ending) -> None:
-        self.results: dict[str, Result] = {}  # once `expect` has been called
+    def __init__(
+        self, disk: DiskLooks, contents: ContentStore, ending: RunEnding
+    ) -> None:
+        self.results: dict[str, LeftFile] = {}  # once `expect` has been called
         self._disk = disk
         self._store = disk.store
         self._contents = contents
@@ -122,8 +124,8 @@ class Recorder:
         self.has_receipt = bool(name)
         self._key = key or ending.value
         self._basis = Basis("", disk.top, ending.added_ns, "")
-        self._receipt = Receipt([ending.value] * bool(name), {})
-        self._earlier: Mapping[str, Result] = {}  # of the row's last success
+        self._receipt = TaskReceipt([ending.value] * bool(name), {})
+        self._earlier: Mapping[str, LeftFile] = {}  # of the row's last success
         self.is_promised = False  # Its add's receipt is there, and has no results yet.
         with suppress(OSError):
             self._load()
@@ -158,9 +160,11 @@ class Recorder:
     def edited(self, paths: Iterable[str] = ()) -> set[str]:
         """Return the real paths of edited results, among some or else those watched."""
         paths = self._watch.before if self._watch else paths
+        # A map that continues nothing overwrites its files, as a loop does.
+        is_repeat = self._basis.checked_ns or self._ending.is_later_try
         found = set()
         with suppress(OSError):
-            for path in paths if self.has_receipt or self._ending.is_later_try else ():
+            for path in paths if is_repeat else ():
                 path = self._paths.spell(path)
                 if self._is_edited(path):
                     found.add(self._paths.real(path))
@@ -177,13 +181,13 @@ class Recorder:
         own = [(w.reading, w.version) for w in writes if w.line == self._line]
         if path in self._earlier:
             own.append((self._earlier[path].reading, self._earlier[path].version))
-        if not own or own[-1][0] is Reading.YES:
+        if not own or own[-1][0] is ReadBefore.YES:
             return False
         known = [version for _, version in own]
-        known += (each.version for each in writes if each.reading is Reading.NO)
+        known += (each.version for each in writes if each.reading is ReadBefore.NO)
         return not any(self._disk.has(path, version) for version in known)
 
-    def classify(self, changes: Mapping[str, Change]) -> None:
+    def classify(self, changes: Mapping[str, PathChange]) -> None:
         """Find the results among a run's changes, and add any unseen ones."""
         ending, receipt, basis = self._ending, self._receipt, self._basis
         watch = self._watch
@@ -204,7 +208,7 @@ class Recorder:
         values = self._paths.values if spelled else ()
         self.results = results_of(spelled, receipt, basis, values, self._earlier)
         for path in watch.doubtful if watch else ():
-            self.results.setdefault(path, Result(UNKNOWN, Reading.POSSIBLE))
+            self.results.setdefault(path, LeftFile(UNKNOWN, ReadBefore.POSSIBLE))
         # A disk that hangs later must not do so while this holds the store's lock.
         for path in (*self.results, *(basis.files if self._watch else ())):
             self._paths.real(path)
@@ -230,7 +234,7 @@ class Recorder:
     def note_common(self) -> None:
         """Note the files that a void run shows to be written by several tasks."""
         paths = (p for p, r in self.results.items() if r.reading and not r.is_converted)
-        write = Write(self._line, 0, Reading.YES, UNKNOWN)
+        write = LastWrite(self._line, 0, ReadBefore.YES, UNKNOWN)
         with suppress(OSError):
             self._store.note_writes((self._paths.real(path), write) for path in paths)
 
@@ -251,7 +255,7 @@ class Recorder:
         self._carried = [
             (path, each)
             for path, result in self.results.items()
-            if result.reading is Reading.YES and not root_of(path)
+            if result.reading is ReadBefore.YES and not root_of(path)
             for each in self._disk.conversions_at(path)
         ]
 
@@ -351,7 +355,7 @@ class Recorder:
             return []
         return [self._store.log] if self.has_receipt else []
 
-    def _as_left(self, item: tuple[str, Result]) -> tuple[str, Result] | None:
+    def _as_left(self, item: tuple[str, LeftFile]) -> tuple[str, LeftFile] | None:
         path, result = item
         version, now = result.version, self._disk.look(path)
         if version is None:
@@ -372,7 +376,10 @@ class Recorder:
         results = self.results
         added_ns = self._basis.added_ns
         self._store.note_writes(
-            (self._paths.real(path), Write(self._line, added_ns, r.reading, r.version))
+            (
+                self._paths.real(path),
+                LastWrite(self._line, added_ns, r.reading, r.version),
+            )
             for path, r in results.items()
         )
         self._store.note_conversions(
@@ -380,7 +387,7 @@ class Recorder:
                 path=self._paths.real(path), version=version._replace(link="")
             )
             for path, each in self._carried
-            if path in results and results[path].reading is Reading.YES
+            if path in results and results[path].reading is ReadBefore.YES
             for version in filter(None, [results[path].version])
         )
         # Tasks write a common file every time. So that change was the user's.

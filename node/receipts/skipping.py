@@ -29,7 +29,7 @@ from records.compat import NamedTuple
 OPTIONS = "//options"  # stands for a changed option or variable; no path is like it
 
 
-class Verdict(Enum):
+class RowVerdict(Enum):
     """The outcomes of the table."""
 
     SPOILED = "spoiled"
@@ -43,12 +43,15 @@ class Verdict(Enum):
     __hash__ = object.__hash__  # Enum's own is written in Python, and slow
 
 
-RUNS = Verdict.UNKNOWN, Verdict.CHANGED, Verdict.MISSING
-REFUSED = Verdict.SPOILED, Verdict.STUCK  # The value does not run, and the call fails.
-REPLACING = Verdict.CONVERTED, *REFUSED  # Its files are results of its line.
+RUNS = RowVerdict.UNKNOWN, RowVerdict.CHANGED, RowVerdict.MISSING
+REFUSED = (
+    RowVerdict.SPOILED,
+    RowVerdict.STUCK,
+)  # The value does not run, and the call fails.
+REPLACING = RowVerdict.CONVERTED, *REFUSED  # Its files are results of its line.
 
 
-class Facts(NamedTuple):
+class RowFacts(NamedTuple):
     """What the receipts and the disk say about one value. Most are paths."""
 
     has_succeeded: bool = False
@@ -60,17 +63,17 @@ class Facts(NamedTuple):
     overwritten: Sequence[str] = ()
 
 
-def decide(facts: Facts, skips_missing: bool) -> tuple[Verdict, Sequence[str]]:
+def decide(facts: RowFacts, skips_missing: bool) -> tuple[RowVerdict, Sequence[str]]:
     """Return the verdict, and the paths that have led to it."""
     lost = [*facts.overwritten, *(() if skips_missing else facts.missing)]
     if facts.spoiled:
-        return Verdict.SPOILED, facts.spoiled
+        return RowVerdict.SPOILED, facts.spoiled
     if facts.converted and (facts.own_change or lost):
-        return Verdict.STUCK, lost or [facts.own_change]
+        return RowVerdict.STUCK, lost or [facts.own_change]
     if facts.converted:
-        return Verdict.CONVERTED, facts.converted
+        return RowVerdict.CONVERTED, facts.converted
     if not facts.has_succeeded:
-        return Verdict.UNKNOWN, ()
+        return RowVerdict.UNKNOWN, ()
     if facts.own_change or facts.shared_change:
-        return Verdict.CHANGED, [facts.own_change or facts.shared_change]
-    return (Verdict.MISSING, lost) if lost else (Verdict.CURRENT, ())
+        return RowVerdict.CHANGED, [facts.own_change or facts.shared_change]
+    return (RowVerdict.MISSING, lost) if lost else (RowVerdict.CURRENT, ())

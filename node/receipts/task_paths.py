@@ -6,8 +6,8 @@ import os
 from itertools import islice, product
 
 from node.contents.manifest import parents
-from node.receipts.disk_looks import Disk
-from node.receipts.receipt import FOLDER, UNKNOWN, Basis, Receipt
+from node.receipts.disk_looks import DiskLooks
+from node.receipts.receipt import FOLDER, UNKNOWN, Basis, TaskReceipt
 
 PAIRED_MAX = 20  # words that are tried as a folder, and as a file that is put there
 
@@ -15,7 +15,7 @@ PAIRED_MAX = 20  # words that are tried as a folder, and as a file that is put t
 class TaskPaths:
     """The paths of one task. Making it follows the links in those that it names."""
 
-    def __init__(self, disk: Disk, receipt: Receipt, basis: Basis) -> None:
+    def __init__(self, disk: DiskLooks, receipt: TaskReceipt, basis: Basis) -> None:
         self._disk = disk
         self._receipt = receipt
         self._named = {**basis.files, **receipt.files}

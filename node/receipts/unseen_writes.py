@@ -11,9 +11,9 @@ import time
 from typing import Iterable, Sequence
 
 from leoronic.shared.file_status import TICK_NS
-from node.receipts.disk_looks import Disk, has_hash, is_outside
-from node.receipts.own_inputs import Change
-from node.receipts.receipt import UNKNOWN, Receipt, Version, Versions
+from node.receipts.disk_looks import DiskLooks, has_hash, is_outside
+from node.receipts.own_inputs import PathChange
+from node.receipts.receipt import UNKNOWN, FileVersion, TaskReceipt, Versions
 
 WATCHED_MAX = 5000  # files in the folders of one row
 
@@ -21,7 +21,9 @@ WATCHED_MAX = 5000  # files in the folders of one row
 class UnseenWrites:
     """Compares some paths, and all that some searches find, with earlier versions."""
 
-    def __init__(self, disk: Disk, searches: Sequence[str], before: Versions) -> None:
+    def __init__(
+        self, disk: DiskLooks, searches: Sequence[str], before: Versions
+    ) -> None:
         self.before = before
         self.doubtful: list[str] = []  # They have changed, but after the run.
         self._disk = disk
@@ -29,7 +31,7 @@ class UnseenWrites:
 
     @classmethod
     def from_now(
-        cls, disk: Disk, receipt: Receipt, paths: Iterable[str]
+        cls, disk: DiskLooks, receipt: TaskReceipt, paths: Iterable[str]
     ) -> UnseenWrites:
         """Begin to watch a run that is about to start."""
         before = disk.versions(receipt.searches, WATCHED_MAX)
@@ -39,9 +41,9 @@ class UnseenWrites:
     @classmethod
     def from_add(
         cls,
-        disk: Disk,
+        disk: DiskLooks,
         basis: str,
-        receipt: Receipt,
+        receipt: TaskReceipt,
         paths: Iterable[str],
         inside: bool,
     ) -> UnseenWrites:
@@ -54,7 +56,7 @@ class UnseenWrites:
         before = {path: v for path, v in before.items() if inside or is_outside(path)}
         return cls(disk, searches, before)
 
-    def changes(self, added_ns: int = 0, ended_ns: int = 0) -> dict[str, Change]:
+    def changes(self, added_ns: int = 0, ended_ns: int = 0) -> dict[str, PathChange]:
         """Return what has changed. If times are given, only that between them."""
         disk = self._disk
         changes = {}
@@ -65,13 +67,15 @@ class UnseenWrites:
             if not added_ns or _is_between(now, added_ns, ended_ns):
                 is_equal = bool(old and has_hash(old) and disk.has(path, old))
                 is_update = bool(old and now and old.inode not in (0, now.inode))
-                changes[path] = Change(now, bool(old), is_equal, is_update=is_update)
+                changes[path] = PathChange(
+                    now, bool(old), is_equal, is_update=is_update
+                )
             elif old == UNKNOWN and now and now.is_file:
                 self.doubtful.append(path)
         return changes
 
 
-def _is_between(now: Version | None, added_ns: int, ended_ns: int) -> bool:
+def _is_between(now: FileVersion | None, added_ns: int, ended_ns: int) -> bool:
     if now is None or not now.is_file:
         return not ended_ns
     first, last = added_ns - TICK_NS, ended_ns or time.time_ns()

@@ -6,22 +6,22 @@ import os
 from itertools import islice
 from typing import Iterator, Sequence
 
-from node.receipts.disk_looks import Disk, is_outside
-from node.receipts.receipt import FOLDER, Receipt, Stage, Version
+from node.receipts.disk_looks import DiskLooks, is_outside
+from node.receipts.receipt import FOLDER, FileVersion, Stage, TaskReceipt
 from node.receipts.receipt_store import OF_ROW, Line, ReceiptStore, line_of
 
 SAMPLED = 200  # receipts, in which a file of the present directory is looked for
 OTHERS_MAX = 50  # directories in which the same line has run
 
 
-def _files_of(receipt: Receipt) -> Iterator[tuple[str, Version]]:
+def _files_of(receipt: TaskReceipt) -> Iterator[tuple[str, FileVersion]]:
     results = ((path, result.version) for path, result in receipt.results.items())
     for path, version in (*receipt.files.items(), *results):
         if version is not None:
             yield path, version
 
 
-def follow_move(disk: Disk, line: Line) -> None:
+def follow_move(disk: DiskLooks, line: Line) -> None:
     """Take over the receipts of any directory that is gone, if its files are here."""
     store = disk.store
     query = """SELECT folder FROM bases WHERE line = ? AND place != ?
@@ -29,11 +29,11 @@ def follow_move(disk: Disk, line: Line) -> None:
     for former in store.query(query, [line.name, line.place, OTHERS_MAX], os.fsdecode):
         old = line_of(former, line.name)
         sample = [each.receipt for each in islice(store.of_line(old), SAMPLED)]
-        if _is_at(disk, sample) and not _is_at(Disk(former, store), sample):
+        if _is_at(disk, sample) and not _is_at(DiskLooks(former, store), sample):
             _move(store, former, disk.top)
 
 
-def _is_at(disk: Disk, receipts: Sequence[Receipt]) -> bool:
+def _is_at(disk: DiskLooks, receipts: Sequence[TaskReceipt]) -> bool:
     """Return whether a directory has some result, or an input with its time."""
     for receipt in receipts:
         for path, version in _files_of(receipt):
@@ -58,7 +58,7 @@ def _move(store: ReceiptStore, former: str, top: str) -> None:
             store.change(statement, *((to + p[len(start) :], p) for p in paths))
 
 
-def _own_paths(receipt: Receipt) -> list[str]:
+def _own_paths(receipt: TaskReceipt) -> list[str]:
     """Return what keeps a receipt: not a log or a folder that outlasts its files."""
     common = {path for path, result in receipt.results.items() if result.is_common}
     found = {
@@ -73,7 +73,7 @@ def remove_stale(store: ReceiptStore, keeps_unfinished: bool) -> int:
     count = 0
     query = "SELECT DISTINCT folder, line FROM bases"
     for folder, name in store.query(query, (), lambda f, n: (os.fsdecode(f), str(n))):
-        disk, line = Disk(folder, store), line_of(folder, name)
+        disk, line = DiskLooks(folder, store), line_of(folder, name)
         stale = [
             (*line, key.encode("utf-8", "surrogatepass"), basis)
             for key, basis, receipt in store.of_line(line)

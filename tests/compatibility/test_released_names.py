@@ -26,7 +26,10 @@ pytestmark = pytest.mark.slow
 node_of = released_sessions.node_of
 OPTION = re.compile(r"(?<![\w-])--?[a-z0-9][a-z-]*")
 # The examples whose output has a row in the changelog.
-CHANGED_IN_THE_LOG = ["{ ls log*\n} 2>/dev/null"]
+CHANGED_IN_THE_LOG = [
+    "{ ls log*\n} 2>/dev/null",
+    "{ leoronic map --resume 'echo {} >{}.made' -- a b 2>&1 | tail -1\n} 2>/dev/null",
+]
 
 
 @pytest.fixture

@@ -50,8 +50,8 @@ def test_its_successes_become_receipts_that_outlast_clean():
     setup = """set -e; mkdir raw ../out; echo x | tee raw/p >raw/q; touch a b c d
         echo 'cat $1' >s.sh\n"""
     with Member(program=checkout(V1_6.commit)) as node:
-        work = node.top / "work"
-        work.mkdir()
+        work = node.top / "project" / "work"
+        work.mkdir(parents=True)
 
         def printed(script):
             code, out, err = node.sh("set -e\n" + script, cwd=work)

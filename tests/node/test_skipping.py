@@ -2,9 +2,9 @@
 
 import pytest
 
-from node.receipts.skipping import Facts, Verdict, decide
+from node.receipts.skipping import RowFacts, RowVerdict, decide
 
-DONE = Facts(has_succeeded=True)
+DONE = RowFacts(has_succeeded=True)
 
 
 @pytest.mark.parametrize(
@@ -13,20 +13,20 @@ DONE = Facts(has_succeeded=True)
         (
             DONE._replace(converted=["a"], shared_change="s.sh"),
             False,
-            Verdict.CONVERTED,
+            RowVerdict.CONVERTED,
         ),
-        (Facts(converted=["renamed"]), False, Verdict.CONVERTED),
-        (Facts(spoiled=["a"], converted=["b"]), False, Verdict.SPOILED),
-        (DONE._replace(converted=["d/a"], own_change="d/b"), True, Verdict.STUCK),
-        (DONE._replace(converted=["a"], missing=["log"]), False, Verdict.STUCK),
-        (DONE._replace(converted=["a"], missing=["log"]), True, Verdict.CONVERTED),
-        (Facts(), True, Verdict.UNKNOWN),
-        (DONE._replace(own_change="a", missing=["out"]), True, Verdict.CHANGED),
-        (DONE._replace(shared_change="s.sh"), False, Verdict.CHANGED),
-        (DONE._replace(missing=["out"]), False, Verdict.MISSING),
-        (DONE._replace(missing=["out"]), True, Verdict.CURRENT),
-        (DONE._replace(overwritten=["out"]), True, Verdict.MISSING),
-        (DONE, False, Verdict.CURRENT),
+        (RowFacts(converted=["renamed"]), False, RowVerdict.CONVERTED),
+        (RowFacts(spoiled=["a"], converted=["b"]), False, RowVerdict.SPOILED),
+        (DONE._replace(converted=["d/a"], own_change="d/b"), True, RowVerdict.STUCK),
+        (DONE._replace(converted=["a"], missing=["log"]), False, RowVerdict.STUCK),
+        (DONE._replace(converted=["a"], missing=["log"]), True, RowVerdict.CONVERTED),
+        (RowFacts(), True, RowVerdict.UNKNOWN),
+        (DONE._replace(own_change="a", missing=["out"]), True, RowVerdict.CHANGED),
+        (DONE._replace(shared_change="s.sh"), False, RowVerdict.CHANGED),
+        (DONE._replace(missing=["out"]), False, RowVerdict.MISSING),
+        (DONE._replace(missing=["out"]), True, RowVerdict.CURRENT),
+        (DONE._replace(overwritten=["out"]), True, RowVerdict.MISSING),
+        (DONE, False, RowVerdict.CURRENT),
     ],
 )
 def test_the_first_row_that_matches_decides(facts, skips_missing, verdict):

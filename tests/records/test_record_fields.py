@@ -17,7 +17,7 @@ FIELDS = {
     "Record": "k o by who at id label re home c n del gu up free stop got fail fails "
     "disks lost won waits map to val no nos with for runs",
     "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge "
-    "race most units start data halt to disks prog nested unsent keeper near",
+    "race most units start data halt slip disks prog nested unsent keeper near",
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
     "pool plain missed trace pkg above home paths unlisted usage tools cpu "
     "only direct lean unkept stay setid seen rm out",
@@ -25,7 +25,7 @@ FIELDS = {
     "cause end took out err left large "
     "home borrowed cpu peak oom way caller trace safety budget "
     "traced generation waited cold "
-    "untraced covered whole build nospace connected wrote touched lack void missed "
+    "untraced covered whole build nospace connected wrote lack void missed "
     "beyond awaits sign blame filled room crowded",
     # These are encoded by position or number.
     "Workspace": "layers stdin env named withheld mirror recipe umask",

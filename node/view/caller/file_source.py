@@ -36,7 +36,7 @@ from node.contents.seen_bytes import SeenBytes
 from node.disk import open_unblocked
 from node.errors import FileChanged, InputError
 from node.kernel.mounts import mounts_version
-from node.receipts.receipt import Version
+from node.receipts.receipt import FileVersion
 from node.receipts.receipt_store import ReceiptStore
 from node.view import entries, places
 from node.view.caller import indexing
@@ -606,7 +606,7 @@ class FileSource:
         """Note which bytes of them it has read."""
         scope = self._scope
         own = (
-            (path, Version(*row.stamp), seen)
+            (path, FileVersion(*row.stamp), seen)
             for path, row, seen in (files if requester.basis else ())
             if not (scope.is_system(path) or scope.is_cache(path))
         )

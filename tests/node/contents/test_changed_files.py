@@ -23,8 +23,8 @@ from node.contents.seen_bytes import SeenBytes
 from node.contents.unsent_versions import served_version
 from node.delivery.destination import DeliverySite
 from node.errors import FileChanged
-from node.receipts.disk_looks import Disk
-from node.receipts.receipt import Version
+from node.receipts.disk_looks import DiskLooks
+from node.receipts.receipt import FileVersion
 from node.receipts.receipt_store import store_at
 from node.workspace.inputs_in_place import InputsInPlace
 from node.workspace.snapshot import Snapshot
@@ -124,8 +124,8 @@ class Sequence:
             assert delivery.is_as_given(base, self.path, status) == is_equal
         receipts = store_at(f"{self.state}/receipts")
         receipts.put_reads(job.digest, job.seen, self.path)
-        known = Version(*job.stamp, proof=job.digest)
-        is_skipped = Disk(str(self.disk.folder), receipts).has(self.path, known)
+        known = FileVersion(*job.stamp, proof=job.digest)
+        is_skipped = DiskLooks(str(self.disk.folder), receipts).has(self.path, known)
         assert is_skipped == (is_alike if self.hides_edits else is_equal)
         for digest in job.digest, job.result:
             try:

@@ -13,7 +13,7 @@ import pytest
 from leoronic.shared.tree import Tree
 from node.contents import cached_packs
 from node.contents.content_store import ContentStore
-from node.receipts.disk_looks import Disk
+from node.receipts.disk_looks import DiskLooks
 from node.receipts.receipt_store import ReceiptStore
 from node.view.caller import file_service, file_source, indexing
 from node.view.caller.kept_versions import KeptVersions
@@ -58,7 +58,7 @@ class Caller:
 
     def changed(self):
         """Return the fetched files that a receipt would find changed."""
-        disk = Disk(str(self.top / "work"), self.notes)
+        disk = DiskLooks(str(self.top / "work"), self.notes)
         return [
             p for p, version in self.notes.fetched("job") if not disk.has(p, version)
         ]

@@ -120,6 +120,7 @@ class OfflineComrade:
         self.config = SimpleNamespace(
             view=False, program="/none", home=self._state.name, cookie_file="/none"
         )
+        self.config.receipts = self._state.name + "/receipts"
         self.health = lambda: {"strange": {}}
         self.failed_dials = list
         modules = {e.name: e.load() for e in VERBS.values() if not e.is_program}

@@ -125,25 +125,12 @@ def test_resume_sees_a_change_outside_the_directory_in_any_portion(caller):
 
 
 @plain
-def test_resume_says_first_that_earlier_tasks_are_forgotten(caller):
+def test_resume_says_first_which_values_have_no_receipt(caller):
     line = "leoronic_map --name job --resume 'echo {} >&2' -- a b c"
     none = "there is no earlier job of this line to resume, so all values run"
     assert caller.sh(line)[2].startswith(f"leoronic: {none}")
     assert "on record" not in caller.sh(line)[2]
     assert UNKNOWN in caller.sh(line + " d")[2]
     caller.node.call("leoronic_clean", caller.node.rows()[1]["id"])
-    *_, warning, repeated = caller.sh(line)[2].splitlines()
-    assert f"{UNKNOWN}. Finished tasks are forgotten" in warning and repeated == "b"
-    caller.check("leoronic_clean")
-    assert caller.sh(line)[2].startswith(f"leoronic: {none}")
-
-
-@plain
-def test_resume_says_so_too_if_a_whole_older_job_is_forgotten(caller):
-    line = "leoronic_map --name job %s 'echo {} >&2' -- %s\n"
-    caller.check(line % ("", "a"))
-    (older,) = caller.node.rows()
-    caller.check(line % ("", "b"))
-    caller.node.call("leoronic_clean", older["id"])
-    *_, warning, repeated = caller.sh(line % ("--resume", "a b"))[2].splitlines()
-    assert UNKNOWN in warning and repeated == "a"
+    (told,) = caller.sh(line)[2].splitlines()
+    assert "skipping 3 values" in told
