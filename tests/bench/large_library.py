@@ -263,7 +263,8 @@ def again(count):
     line = "mkdir -p out/{//}; cksum <{} >out/{}"
     line = f"{FIND} | leoronic_map --name job --resume {shlex.quote(line)}"
     programs = {"this": CHECKOUT, "1.6": releases.checkout(releases.V1_6.commit)}
-    for name, program in programs.items():
+    for name in os.environ.get("LIBRARY_PROGRAMS", "this 1.6").split():
+        program = programs[name]
         with Member(program=program, env={"LEORONIC_CORES": "2", **DATA}) as node:
             folder = node.top / "library"
             write_library(folder, write_small_photo, range(count))
@@ -275,10 +276,10 @@ def again(count):
             if program is CHECKOUT:
                 timed(node, "leoronic_clean", folder)
                 print("    after clean: " + continued(node, line, folder, numbers[1]))
-                other = f"seq {5 * count} | leoronic_map : ; leoronic_clean"
+                other = f"seq {count} | leoronic_map : ; leoronic_clean"
                 timed(node, other, folder)
                 told = continued(node, line, folder, numbers[2])
-                print(f"    with {5 * count} receipts of another job: {told}")
+                print(f"    with {count} receipts of another job: {told}")
 
 
 def measure():

@@ -43,12 +43,12 @@ def test_its_log_and_its_own_results_are_no_changes(release):
 
 @pytest.mark.slow
 def test_its_successes_become_receipts_that_outlast_clean():
-    maps = """leoronic_map --resume 'sed -i s/x/xx/ {}; echo {}' -- raw/*
+    maps = """(cd ../raw; leoronic_map --resume 'sed -i s/x/xx/ {}; echo {}' -- *)
         leoronic_map --resume 'sh s.sh {} >{}.out; echo {}' -- a b c d
         leoronic_map --resume 'cp {} ../out/{}; echo out/{}' -- a b c d
         leoronic_map --resume 'echo quiet {}' -- 1\n"""
-    setup = """set -e; mkdir raw ../out; echo x | tee raw/p >raw/q; touch a b c d
-        echo 'cat $1' >s.sh\n"""
+    setup = """set -e; mkdir ../raw ../out; echo x | tee ../raw/p >../raw/q
+        touch a b c d; echo 'cat $1' >s.sh\n"""
     with Member(program=checkout(V1_6.commit)) as node:
         work = node.top / "project" / "work"
         work.mkdir(parents=True)
@@ -61,9 +61,9 @@ def test_its_successes_become_receipts_that_outlast_clean():
         assert len(printed(setup + maps)) == 11
         printed("sleep 0.1; echo new >a; echo edit | tee c.out >../out/c")
         upgrade(node)
-        changes = "leoronic_clean; mv raw/p raw/r; rm b.out ../out/d\n"
+        changes = "leoronic_clean; mv ../raw/p ../raw/r; rm b.out ../out/d\n"
         assert printed(changes + maps) == ["a", "b", "out/a", "out/c", "out/d"]
-        assert printed(maps + "cat raw/* c.out ../out/c.~1~") == [
+        assert printed(maps + "cat ../raw/* c.out ../out/c.~1~") == [
             *("xx", "xx", "edit", "edit")
         ]
         assert printed(f"echo >>s.sh; {maps}cat c.out.~1~") == [*"abcd", "edit"]
