@@ -272,7 +272,7 @@ class Promiser:
         version = now._replace(proof=proof) if DIGEST.fullmatch(proof) else now
         if now.changed_ns > self._added_ns - TICK_NS:
             if has_hash(version):  # The file may have changed since it was read.
-                return FileVersion(now.size, proof=proof, link=now.link)
+                return version._replace(changed_ns=0)
             if self._is_past and now.changed_ns > self._added_ns:
                 return UNKNOWN
         return version

@@ -168,7 +168,8 @@ class DiskLooks:
         status = os.stat(full)
         stamp = stamp_of(status)
         name = short_name(known, stamp)
-        if may_skip(known.stamp, status) or self.store.is_equal(name):
+        is_trusted = known.changed_ns and may_skip(known.stamp, status)
+        if is_trusted or self.store.is_equal(name):
             return True
         is_settled = not unsettled_s(stamp.changed_ns)
         if has_hash(known):

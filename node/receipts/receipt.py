@@ -19,7 +19,7 @@ FOLDER_SIZE, LINK_SIZE, UNKNOWN_SIZE = -1, -2, -3
 
 
 class FileVersion(NamedTuple):
-    """How a path looked. Its times and inode are 0 if only the `proof` may decide."""
+    """How a path looked. Its change time is 0 if only the `proof` may decide."""
 
     size: int
     modified_ns: int = 0

@@ -12,6 +12,9 @@ from node.receipts.receipt_store import OF_ROW, Line, ReceiptStore, line_of
 
 SAMPLED = 200  # receipts, in which a file of the present directory is looked for
 OTHERS_MAX = 50  # directories in which the same line has run
+NO_BASIS = "0"  # It is older than any other.
+COPY = """INSERT OR IGNORE INTO receipts SELECT ?, line, key, ?, stage, body
+    FROM receipts WHERE place = ? AND line = ? AND stage = ?"""
 
 
 def _files_of(receipt: TaskReceipt) -> Iterator[tuple[str, FileVersion]]:
@@ -22,25 +25,38 @@ def _files_of(receipt: TaskReceipt) -> Iterator[tuple[str, FileVersion]]:
 
 
 def follow_move(disk: DiskLooks, line: Line) -> None:
-    """Take over the receipts of any directory that is gone, if its files are here."""
+    """Take over the receipts of any directory that is gone, if its files are here.
+
+    Equal names alone do not show that. Such receipts are copied without their basis, so
+    that they skip nothing, but a result that may be an edit gets its backup.
+    """
     store = disk.store
     query = """SELECT folder FROM bases WHERE line = ? AND place != ?
         GROUP BY place ORDER BY max(basis) DESC LIMIT ?"""
     for former in store.query(query, [line.name, line.place, OTHERS_MAX], os.fsdecode):
         old = line_of(former, line.name)
         sample = [each.receipt for each in islice(store.of_line(old), SAMPLED)]
-        if _is_at(disk, sample) and not _is_at(DiskLooks(former, store), sample):
+        has_time, has_name = _likeness(disk, sample)
+        if not (has_time or has_name) or any(
+            _likeness(DiskLooks(former, store), sample)
+        ):
+            continue
+        if has_time:
             _move(store, former, disk.top)
+        elif not any(islice(store.of_line(line), 1)):
+            store.change(COPY, (line.place, NO_BASIS, *old, Stage.DONE))
 
 
-def _is_at(disk: DiskLooks, receipts: Sequence[TaskReceipt]) -> bool:
-    """Return whether a directory has some result, or an input with its time."""
+def _likeness(disk: DiskLooks, receipts: Sequence[TaskReceipt]) -> tuple[bool, bool]:
+    """Return whether a directory has a file with its time, and any result by name."""
+    has_name = False
     for receipt in receipts:
         for path, version in _files_of(receipt):
             now = None if is_outside(path) or not version.is_file else disk.look(path)
-            if now is not None and (path in receipt.results or now[:2] == version[:2]):
-                return True
-    return False
+            if now is not None and now[:2] == version[:2]:
+                return True, True
+            has_name |= now is not None and path in receipt.results
+    return False, has_name
 
 
 def _move(store: ReceiptStore, former: str, top: str) -> None:

@@ -196,6 +196,14 @@ def test_a_moved_directory_keeps_its_receipts_and_the_users_edits(caller):
 
 
 @at_home
+def test_another_directory_with_equal_names_is_no_moved_one(caller):
+    resume = "leoronic_map --resume 'echo new >{}.out' -- a\n"
+    script = f"mkdir one two; cd one; {resume} cd ../two; rm -r ../one\n"
+    script += f"echo other >a.out; {resume} cat a.out a.out.~1~"
+    assert caller.check(script).split() == ["new", "other"]
+
+
+@at_home
 def test_a_step_is_judged_by_what_the_steps_before_it_leave(caller):
     steps = """leoronic_map --resume --no-wait --name one 'cp {} {}.1' -- a b >&2
         leoronic_map --resume --after one 'cat {}.1' -- a b\n"""
