@@ -23,6 +23,7 @@ from node.contents.manifest import (
     is_link_version,
 )
 from node.contents.spelling import OTHER, numbered
+from node.contents.unsent_versions import PREFIX, was_read
 from node.delivery.arrival import Arrival
 from node.delivery.conflicts import (
     FOR_A_DIRECT_RUN,
@@ -153,7 +154,7 @@ class Chooser:
             return Action.REFRESH  # The task has only read it, whatever came since.
         is_base = arrival.site.is_unhashed_base(entry.base, full, status)
         occupant = self._occupant(staged, status, is_base)
-        if is_base:
+        if is_base and not _is_secretly_edited(entry, occupant, status):
             entry = entry._replace(base=occupant.version)
         action = decide(entry, occupant, arrival.origin, arrival.is_trusted)
         if action is Action.YIELD_TO_USER and was_interrupted(staged.temporary):
@@ -192,3 +193,15 @@ class Chooser:
             return full in self._arrival.edited
         is_later_try = origin.key not in ("", origin.task)
         return is_later_try and edited is not None and edited.task == origin.task
+
+
+def _is_secretly_edited(
+    entry: Entry, occupant: Occupant, status: os.stat_result
+) -> bool:
+    """Return whether the hash of a delivery shows an edit that kept size and time.
+
+    Nothing else would, if the task has overwritten the file without reading it.
+    """
+    is_unread = entry.base.startswith(PREFIX) and not was_read(entry.base)
+    has_size = occupant.edited is not None and occupant.edited.size == status.st_size
+    return is_unread and has_size and occupant.is_recent

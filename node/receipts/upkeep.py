@@ -37,9 +37,7 @@ def follow_move(disk: DiskLooks, line: Line) -> None:
         old = line_of(former, line.name)
         sample = [each.receipt for each in islice(store.of_line(old), SAMPLED)]
         has_time, has_name = _likeness(disk, sample)
-        if not (has_time or has_name) or any(
-            _likeness(DiskLooks(former, store), sample)
-        ):
+        if not has_name or any(_likeness(DiskLooks(former, store), sample)):
             continue
         if has_time:
             _move(store, former, disk.top)
@@ -48,7 +46,7 @@ def follow_move(disk: DiskLooks, line: Line) -> None:
 
 
 def _likeness(disk: DiskLooks, receipts: Sequence[TaskReceipt]) -> tuple[bool, bool]:
-    """Return whether a directory has a file with its time, and any result by name."""
+    """Return whether a directory has a file with its time; and that, or any result."""
     has_name = False
     for receipt in receipts:
         for path, version in _files_of(receipt):

@@ -211,12 +211,11 @@ def test_a_large_binary_output_is_completed_at_a_restarted_ghost(cluster):
 
 
 @pytest.mark.extra
-def test_a_partial_result_is_restored_before_the_retry(night):
+def test_a_retry_does_not_run_on_a_partial_result(night):
     night.sh("echo 'echo x >>$1; false' >s.sh; touch a")
     night.sh(f"leoronic map --name {night.name} bash s.sh -- ./a")
     text = night.why()
-    path, backup = re.search(r"First restore (\S+) from (\S+)", text).groups()
-    night.sh(f"mv {backup} {path}; sed -i s/false/true/ s.sh")
+    night.sh("sed -i s/false/true/ s.sh")
     assert night.follow(text) == 0
     night.finish()
     assert (night.folder / "a").read_text() == "x\n"

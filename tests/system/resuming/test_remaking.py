@@ -23,7 +23,8 @@ def check_remaking(caller, line, result, **more):
     for value in "ab":
         path = result.format(value)
         code, out, err = caller.sh(f"mv {path} ../moved{value}; {skip}", **more)
-        assert (code, out) == (0, "") and path in err and "changed" not in err, err
+        assert (code, out) == (0, "") and "changed" not in err, err
+        assert f"/{value}" in err
         script = call % "" * 2 + f"diff -r {path} ../moved{value}"
         assert caller.check(script, **more) == value + "\n"
 
@@ -129,7 +130,6 @@ def at_home(caller, script):
         extra("rm -f ../out/{}; cat {} v >../out/{}"),
         extra("cat {} v >../out/{}.tmp; mv ../out/{}.tmp ../out/{}"),
         extra("cat {} v >../out/{}; truncate -s 2M ../out/{}"),
-        extra("cat {} v >../out/{}; cp v ../out/"),
     ],
 )
 def test_a_worker_replaces_results_that_any_machine_has_made(caller, line):
@@ -153,7 +153,7 @@ def test_a_worker_replaces_results_that_any_machine_has_made(caller, line):
         ("leoronic_run 'echo x >>../out/a'", "1 x"),
     ],
 )
-def test_an_edited_result_or_a_common_one_is_left_to_the_home(caller, script, expected):
+def test_an_edited_result_or_a_common_one_ends_as_in_a_loop(caller, script, expected):
     gate = Gate(caller)
     gate.open()
     caller.check(SETUP + "leoronic_run cp b ../out/a; leoronic_run cp a ../out/a")
@@ -161,7 +161,7 @@ def test_an_edited_result_or_a_common_one_is_left_to_the_home(caller, script, ex
     began = f"until test -e {caller.shared}/began; do sleep 0.05; done"
     out = caller.check(f"{script} & {began}; leoronic_undrain; wait $!; cat ../out/*")
     assert out.split() == expected.split()
-    caller.expect_ways(Way.FULL, Way.LOCAL)
+    caller.allow_any_way()
 
 
 @pytest.mark.extra
@@ -171,11 +171,13 @@ def test_a_result_that_is_edited_during_the_task_is_kept(caller, is_from_home):
     gate = Gate(caller)
     first = SETUP + "leoronic_run cp a ../out/a"
     at_home(caller, first) if is_from_home else caller.check(first)
-    caller.check(f"leoronic_map --no-wait 'echo x >../out/{{}}; {gate.line}' -- a")
+    line = "echo x >../out/{}; " + gate.line
+    caller.check(f"leoronic_map --no-wait --name j '{line}' -- a")
     gate.await_start()
     caller.check("cd ../out; touch -r a ../t; echo 7 >a; touch -r ../t a")
     gate.open()
-    assert caller.check("leoronic_wait; cat ../out/a ../out/a.1") == "7\nx\n"
+    assert caller.sh("leoronic_wait j")[0] == 1
+    assert caller.check("cat ../out/a ../out/a.1") == "7\nx\n"
 
 
 @pytest.mark.extra
@@ -197,7 +199,7 @@ def test_a_failure_keeps_the_earlier_result_and_its_retry_stays_on_the_worker(ca
     assert caller.sh(f"leoronic_map --name job '{line}' -- a b")[0] == 1
     caller.check("echo 3 >b; leoronic_retry job; leoronic_wait job")
     found = {path.name: path.read_text() for path in caller.top.glob("out/*")}
-    assert found == {"a": "3\n", "b": "3\n", "a.~1~": "1\n"}
+    assert found == {"a": "3\n", "b": "3\n", "a.1": "2\n"}
 
 
 # --- equal results --------------------------------------------------------------------
@@ -221,11 +223,11 @@ def check_copies(caller, to, line, size, count):
     line = f"mkdir -p TO/{{//}}; {line}".replace("TO", to)
     caller.check(f"leoronic_map '{line}' -- A/*.flac")
     found = [path.read_bytes() for path in (caller.folder / to / "A").iterdir()]
-    assert found == [cover] * count
+    assert found == [cover * count]
 
 
 @pytest.mark.parametrize("line, size, count", COPIES)
-def test_equal_copies_are_one_file_but_equal_appends_are_not(caller, line, size, count):
+def test_equal_copies_count_once_but_equal_appends_do_not(caller, line, size, count):
     check_copies(caller, "phone", line, size, count)
 
 

@@ -133,7 +133,7 @@ def test_the_clock_of_a_worker_decides_nothing(caller, skew_s):
     with open(caller.worker.program / "node/loop.py", "a") as file:
         file.write(skewed)
     caller.worker.start()
-    line = "cat $S/in/*; echo x | tee -a $S/log >/dev/null; : {}"
+    line = "cat $S/in/*; echo x >>$S/log; : {}"
     resume = f'leoronic_map --resume "{line}" -- 1\n'
     script = f"S={caller.common_folder()}; umask 0\n"
     script += "mkdir $S/in; touch $S/log; echo a >$S/in/1\n"
