@@ -116,7 +116,7 @@ class _JudgedRows:
         known: dict[str, _Known] = {}
         for stored in self.disk.store.of_line(self.line):
             key, basis, receipt = stored
-            finder.take_in(receipt)
+            finder.take_in(stored)
             is_pending = pending.get(key) == basis and receipt.stage < Stage.FAILED
             if key in wanted and (is_pending or receipt.stage is not Stage.PROMISED):
                 if not (key in known and known[key].is_pending):

@@ -47,7 +47,9 @@ from node.software.job_setting import OF_ONE_MACHINE
 from node.store.home_variables import HomeVariables
 from records.compat import NamedTuple
 
-WALKED_MAX = 20_000  # files in folders, for one call, besides those that are sent
+# Entries of folders, for one call, besides those that are sent. Each call of a growing
+# library stores them anew, so the times of the rest must do.
+WALKED_MAX = 2000
 
 
 class _Spelled(NamedTuple):
@@ -200,7 +202,8 @@ class Promiser:
         outside = [path for path in outside if path.startswith(("/", "../"))]
         guessed = self._speller.in_code(code.texts, outside)
         searches += self._spell((m for m in guessed if m.is_pattern), ()).searches
-        more = self._spell({*guessed, *mentions}.difference(certain), ())
+        listed = self._speller.listed_by(code.texts)
+        more = self._spell({*guessed, *listed, *mentions}.difference(certain), ())
         return Basis(
             command=self._command,
             directory=self._disk.top,

@@ -24,6 +24,11 @@ IN_CODE_MAX = 200  # paths; see code_variables.py for the bytes that are searche
 RUN_VARIABLES = ("LEORONIC_", "PWD", "OLDPWD", "TMP")
 _OF_THE_DISTRIBUTION = re.compile(r"/(?:usr/(?!local/)|s?bin/|lib\w*/)")
 _REDIRECTION = re.compile(r""">[>|]?[ \t]*(?:"[^"\n]*"|'[^'\n]*'|[^\s;|&<>"'])+""")
+# A word in quotes, or one with a slash or a star.
+_PATH_IN_CODE = re.compile(
+    r"""(?<=["'])[\w./*-]{1,200}(?=["'])"""
+    r"""|(?<![^\s"'=(])(?=[\w.-]{0,200}[/*])[\w./*-]{1,200}"""
+)
 
 
 class Speller:
@@ -78,6 +83,21 @@ class Speller:
                     found[mention] = None
                     waiting.append(path)
         return list(found)
+
+    def listed_by(self, code: Mapping[str, str]) -> list[Mention]:
+        """Return the folders and patterns inside that some code spells out.
+
+        A view notes the files that it reads, but not that it has listed them.
+        """
+        found: dict[Mention, None] = {}
+        for file, text in code.items():
+            for word in _PATH_IN_CODE.findall(without_outputs(file, text)):
+                path = self.spell(Mention(word))
+                if path.startswith(("/", "../")) or not path.strip("*./"):
+                    continue
+                if "*" in path or os.path.isdir(self._tree.full(path)):
+                    found[Mention(path, is_pattern="*" in path)] = None
+        return list(found)[:IN_CODE_MAX]
 
 
 def own_program(name: str, environ: Mapping[str, str]) -> str:

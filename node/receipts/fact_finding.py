@@ -10,7 +10,8 @@ These changes do not count, since they are the line's own:
       folder or a pattern has                 the map, or a direct run has touched it,
                                               and the line does not name it
     one that code has read, or may have     the same; or it is another row's, or the
-                                              list of the values
+                                              list of the values; or it is new, and
+                                              named like the value of a later call
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from typing import Callable, Collection, Iterable, Mapping, Sequence, TypeVar, c
 
 from node.contents.manifest import parents
 from node.contents.spelling import without_backup_ending
-from node.receipts.disk_looks import DiskLooks
+from node.receipts.disk_looks import DiskLooks, is_outside
 from node.receipts.own_inputs import kind_of
 from node.receipts.receipt import (
     FOLDER,
@@ -70,6 +71,7 @@ class FactFinder:
         self._present = present
         self._results: set[str] = set()  # of all rows
         self._inputs: set[str] = set()  # that single rows name
+        self._values: dict[str, list[str]] = {}  # by basis
         self._links: set[str] = set()  # among those
         self._destinations: set[str] = set()  # folders with results that are not named
         self._spans: list[tuple[int, int]] = []  # of the direct runs
@@ -84,10 +86,13 @@ class FactFinder:
         self._mere_destinations = _cached(self._find_destinations)
         self._of_rows = _cached(self._find_paths_of_rows)
         self._stems = _cached(self._find_stems)
+        self._other_stems = lru_cache(maxsize=1)(self._find_other_stems)
         self._span_ends = _cached(self._find_span_ends)
 
-    def take_in(self, receipt: TaskReceipt) -> None:
+    def take_in(self, stored: Stored) -> None:
         """Learn which paths belong to a row."""
+        receipt = stored.receipt
+        self._values.setdefault(stored.basis, []).extend(receipt.values)
         self._results.update(receipt.results)
         for path, version in receipt.files.items():
             if version is not None:
@@ -260,11 +265,16 @@ class FactFinder:
         new = now.keys() - found.keys()
         if is_cut:
             new = self._touched_among(new, now, basis.added_ns)
-        for path in sorted(new):
-            is_for_value = is_guess and _stem(path) in self._stems()
-            if not (is_for_value or self._is_excused(path, name, False)):
+        # A new folder is judged by what is in it.
+        for path in sorted(new.difference(map(os.path.dirname, new))):
+            is_for_value = is_guess and _stem(path) in self._other_stems(name)
+            if not (is_for_value or self._is_excused(path, name, is_guess)):
                 return path
+        # Whatever code reads inside its directory is among the fetched or nearby files.
+        is_by_name = is_guess and not is_outside(search)
         for path, version in found.items():
+            if is_by_name and path in now:
+                continue
             if not (
                 self._disk.has(path, version) or self._is_excused(path, name, is_guess)
             ):
@@ -275,12 +285,11 @@ class FactFinder:
         self, paths: Iterable[str], now: Mapping[str, FileVersion], since_ns: int
     ) -> set[str]:
         """Return the files with later times, and the folders that have lost one."""
-        touched = {path for path, version in now.items() if version[2] > since_ns}
-        explained = set(map(os.path.dirname, touched))
-        folders = (p for p in now if now[p] == FOLDER and p not in explained)
-        return touched.intersection(paths).union(
-            path for path in folders if self._disk.changed_ns(path) > since_ns
-        )
+        files = {path for path, version in now.items() if version[2] > since_ns}
+        folders = (path for path, version in now.items() if version == FOLDER)
+        touched = {path for path in folders if self._disk.changed_ns(path) > since_ns}
+        explained = map(os.path.dirname, (*files, *touched))
+        return files.intersection(paths).union(touched.difference(explained))
 
     def _is_excused(self, path: str, basis_name: str, is_unnamed: bool) -> bool:
         """Return whether a change does not count; see the table above."""
@@ -318,6 +327,10 @@ class FactFinder:
 
     def _find_stems(self) -> set[str]:
         return set(map(_stem, self._present.values))
+
+    def _find_other_stems(self, basis: str) -> set[str]:
+        """Return the stems of the present values that are not of a basis."""
+        return self._stems().difference(map(_stem, self._values.get(basis, ())))
 
     def _find_paths_of_rows(self) -> set[str]:
         values = (v for v in self._present.values if v.strip("./") and "\0" not in v)

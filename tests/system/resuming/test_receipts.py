@@ -172,6 +172,37 @@ def test_a_file_nearby_counts_only_if_a_task_has_read_it(caller):
 
 
 @at_home
+@pytest.mark.parametrize(
+    "code, files",
+    [
+        ("echo data/*.csv", 1),
+        ("ls 'data'", 1),
+        ("ls data/", 2100),
+        extra("cd data; ls *.csv; : data/", 1),
+    ],
+)
+def test_a_new_file_that_code_lists_is_a_change_but_not_a_value(caller, code, files):
+    (caller.folder / "s.sh").write_text(f"({code}) | wc -w\n")
+    resume = "leoronic_map --resume sh s.sh -- 1"
+    script = f"""mkdir data; touch data/f{{1..{files}}}.csv; {resume}; {resume}
+        touch data/new.csv; {resume}; touch data/2.csv; {resume} 2
+        rm data/f1.csv; {resume}"""
+    counts = [files, files + 1, files + 2, files + 1]
+    assert caller.check(script).split() == list(map(str, counts))
+
+
+@at_home
+@pytest.mark.parametrize("others", [0, 2100])
+def test_new_values_in_a_folder_that_code_names_leave_the_others_alone(caller, others):
+    resume = "leoronic_map --resume sh s.sh -- lib/*/*.jpg\n"
+    script = f"""echo 'test -d lib/ && echo $1' >s.sh; mkdir -p lib/1
+        touch lib/1/{{a,b}}.jpg lib/1/{{0..{others}}}.txt; {resume}
+        mkdir lib/2; touch lib/2/c.jpg; echo >lib/1/a.jpg; {resume * 2}"""
+    expected = "lib/1/a.jpg", "lib/1/b.jpg", "lib/1/a.jpg", "lib/2/c.jpg"
+    assert tuple(caller.check(script).split()) == expected
+
+
+@at_home
 @pytest.mark.parametrize("link", ["out", "../out"])
 def test_a_map_continues_on_the_disk_to_which_its_link_now_leads(caller, link):
     resume = f"leoronic_map --resume 'cp {{}} {link}/{{}}; echo {{}}' -- a b\n"
