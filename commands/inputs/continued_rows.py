@@ -28,6 +28,8 @@ from node.view.places import is_within_any
 from records.compat import NamedTuple
 from records.noted_disks import parse_disk
 
+_FLAGS = {f"{a:d}{b:d}": (a, b) for a in (False, True) for b in (False, True)}
+
 
 class RowFinding(NamedTuple):
     """The verdict on one row."""
@@ -39,6 +41,9 @@ class RowFinding(NamedTuple):
     has_large_output: bool = False
     missing: Sequence[str] = ()  # results, whether or not that has mattered
     surplus: Sequence[str] = ()  # the converted values in a group that has others too
+
+
+_UNKNOWN = RowFinding()
 
 
 class _Known(NamedTuple):
@@ -88,8 +93,8 @@ class _JudgedRows:
         has_conversions = self.disk.store.has_conversions(self.line)
         findings = []
         for row, key in enumerate(self.keys):
-            finding = RowFinding()
             each = known.pop(key, None)
+            finding = _UNKNOWN
             if each is not None:
                 facts = finder.with_shared(each.facts, each.basis, *each[4:6])
                 is_column = self._is_column(row, facts)
@@ -114,8 +119,17 @@ class _JudgedRows:
         """Compare each row's own files with its pending receipt, or its latest."""
         wanted = set(self.keys)
         known: dict[str, _Known] = {}
-        for stored in self.disk.store.of_line(self.line):
-            key, basis, receipt = stored
+        store = self.disk.store
+        for key, basis, text, summary in store.undecoded(self.line):
+            if summary and key not in wanted:
+                continue
+            is_simple = summary and key not in pending
+            found = finder.confirm(summary) if is_simple else None
+            if found is not None:
+                facts, task, flags = found
+                known[key] = _Known(facts, basis, task, False, (), *_FLAGS[flags])
+                continue
+            _, _, receipt = stored = store.decoded(key, basis, text)
             finder.take_in(stored)
             is_pending = pending.get(key) == basis and receipt.stage < Stage.FAILED
             if key in wanted and (is_pending or receipt.stage is not Stage.PROMISED):

@@ -3,6 +3,7 @@
 A value is skipped only if its receipt proves that it need not run (D25).
 
     receipt.py        what a receipt says
+    summaries.py      a short form of it, for the common case
     skipping.py       the table that decides what becomes of a value
     receipt_store.py  the database
     disk_looks.py     the present versions of the user's files

@@ -35,7 +35,7 @@ from node.receipts.receipt_store import Conversion, ReceiptStore
 from node.workspace.cache_names import is_cache
 from records.digests import is_in_place
 
-LOOKS_PER_LISTING = 50  # After so many files, a folder is searched for databases' logs.
+LOOKS_PER_LISTING = 10  # After so many files, a folder is searched for databases' logs.
 
 
 def has_hash(version: FileVersion) -> bool:
@@ -130,9 +130,9 @@ class DiskLooks:
         with sqlite_files.whole_copy(real, scratch) as copy:
             return digest_of_all(unchanging_pieces(copy))
 
-    def has_log(self, path: str, version: FileVersion) -> bool:
+    def has_log(self, path: str, is_link: bool = False) -> bool:
         """Return whether a file is a database of which a part is in another file."""
-        if version.link:
+        if is_link:
             return sqlite_files.has_log(self.real(path))
         folder = path.rpartition("/")[0]
         if folder not in self._logs:
@@ -155,7 +155,7 @@ class DiskLooks:
             return is_link or (now == known and known.size != UNKNOWN_SIZE)
         if now.link != known.link or not now.is_file:
             return False
-        has_log = self.has_log(path, now)
+        has_log = self.has_log(path, bool(now.link))
         if now[:4] == known[:4] and not has_log:
             return True
         with suppress(OSError, ValueError):

@@ -20,7 +20,7 @@ import glob
 import os
 from bisect import bisect
 from functools import lru_cache
-from itertools import accumulate
+from itertools import accumulate, islice
 from typing import Callable, Collection, Iterable, Mapping, Sequence, TypeVar, cast
 
 from node.contents.manifest import parents
@@ -38,8 +38,11 @@ from node.receipts.receipt import (
 )
 from node.receipts.receipt_store import Conversion, Line, Stored
 from node.receipts.skipping import OPTIONS, RowFacts
+from node.receipts.summaries import CONVERTED, found_at
 from records.compat import NamedTuple
 
+DESTINATIONS_FROM = 50  # receipts; the others are probably alike
+_UNTOUCHED = RowFacts(has_succeeded=True)
 F = TypeVar("F", bound=Callable[..., object])
 
 
@@ -62,7 +65,11 @@ def _stem(path: str) -> str:
 
 
 class FactFinder:
-    """Finds the facts for one line. All its receipts go to `take_in` first."""
+    """Finds the facts for one line.
+
+    The receipts that are decoded go to `take_in` first. It reads the others only if a
+    file that rows share has changed.
+    """
 
     def __init__(self, disk: DiskLooks, line: Line, present: Present) -> None:
         self._disk = disk
@@ -75,6 +82,7 @@ class FactFinder:
         self._links: set[str] = set()  # among those
         self._destinations: set[str] = set()  # folders with results that are not named
         self._spans: list[tuple[int, int]] = []  # of the direct runs
+        self._is_complete = False  # All receipts have gone to `take_in`.
         self.basis = _cached(self._store.basis)
         self._shared_change = _cached(self._find_shared_change)
         self._search_change = _cached(self._find_search_change)
@@ -88,6 +96,29 @@ class FactFinder:
         self._stems = _cached(self._find_stems)
         self._other_stems = lru_cache(maxsize=1)(self._find_other_stems)
         self._span_ends = _cached(self._find_span_ends)
+
+    def confirm(self, summary: str) -> tuple[RowFacts, str, str] | None:
+        """Return the facts, the task and the flags if a summary still holds."""
+        disk = self._disk
+        task, flags, *fields = summary.split("\0")
+        converted = []
+        for expected, path in zip(fields[::2], fields[1::2]):
+            if expected[0] == CONVERTED:
+                expected = expected[1:]
+                converted.append(path)
+            if found_at(disk.full(path)) != expected or (
+                expected[1:] and disk.has_log(path)
+            ):
+                return None
+        return RowFacts(True, (), converted) if converted else _UNTOUCHED, task, flags
+
+    def _take_in_all(self) -> None:
+        """Make up for the receipts that were not decoded."""
+        if not self._is_complete:
+            self._is_complete = True
+            self._values, self._spans = {}, []
+            for stored in self._store.of_line(self._line):
+                self.take_in(stored)
 
     def take_in(self, stored: Stored) -> None:
         """Learn which paths belong to a row."""
@@ -294,6 +325,7 @@ class FactFinder:
     def _is_excused(self, path: str, basis_name: str, is_unnamed: bool) -> bool:
         """Return whether a change does not count; see the table above."""
         disk = self._disk
+        self._take_in_all()
         if path in self._results:
             return True
         real = disk.place(path)
@@ -311,12 +343,15 @@ class FactFinder:
         return bool(is_source) or real in self._of_rows()
 
     def _find_written(self, real: str) -> bool:
-        if real in self._real_results():
+        if any(each.line == self._line for each in self._store.writes_at(real)):
             return True
-        return any(each.line == self._line for each in self._store.writes_at(real))
+        self._take_in_all()
+        return real in self._real_results()
 
     def _find_destinations(self) -> set[str]:
         """Return the folders that only take results, as for `cp {} out`."""
+        for stored in islice(self._store.of_line(self._line), DESTINATIONS_FROM):
+            self.take_in(stored)
         values = map(
             os.path.normpath, self._present.values if self._destinations else ()
         )
@@ -330,6 +365,7 @@ class FactFinder:
 
     def _find_other_stems(self, basis: str) -> set[str]:
         """Return the stems of the present values that are not of a basis."""
+        self._take_in_all()
         return self._stems().difference(map(_stem, self._values.get(basis, ())))
 
     def _find_paths_of_rows(self) -> set[str]:

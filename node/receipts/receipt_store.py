@@ -40,6 +40,7 @@ from node.receipts.receipt import (
     encode,
     short_name,
 )
+from node.receipts.summaries import summary_of
 from node.state.state_directory import DAMAGED, dated_path
 from records.compat import NamedTuple
 
@@ -54,7 +55,8 @@ SETUP = """
     PRAGMA cache_size = -256;
     BEGIN IMMEDIATE;
     CREATE TABLE IF NOT EXISTS receipts (
-        place, line, key BLOB, basis, stage, body, UNIQUE (place, line, key, basis));
+        place, line, key BLOB, basis, stage, summary, body,
+        UNIQUE (place, line, key, basis));
     CREATE TABLE IF NOT EXISTS bases (basis PRIMARY KEY, place, line, folder, body);
     CREATE INDEX IF NOT EXISTS by_line ON bases (line, place);
     CREATE TABLE IF NOT EXISTS listings (basis, search, body, UNIQUE (basis, search));
@@ -74,6 +76,7 @@ SETUP = """
     CREATE TABLE IF NOT EXISTS equal (name PRIMARY KEY) WITHOUT ROWID;
     COMMIT;
 """
+MALFORMED = AttributeError, LookupError, TypeError, ValueError
 OF_ROW = "place = ? AND line = ? AND key = ?"
 
 T = TypeVar("T")
@@ -134,6 +137,12 @@ def _numbers(version: FileVersion | None) -> tuple[int, int, int]:
     return size, modified_ns, inode
 
 
+def _undecoded(
+    key: bytes, basis: str, body: str, summary: bytes
+) -> tuple[str, str, str, str]:
+    return _text(key), basis, body, _text(summary)
+
+
 def _stored(key: bytes, basis: str, body: str) -> Stored:
     return Stored(_text(key), basis, decode_receipt(body))
 
@@ -176,7 +185,7 @@ class ReceiptStore:
             rows = database.execute(statement, values).fetchall()
             try:
                 return [parse(*row) for row in rows]
-            except (AttributeError, LookupError, TypeError, ValueError) as error:
+            except MALFORMED as error:
                 raise sqlite3.DatabaseError(error) from None
 
     def change(self, statement: str, *rows: Sequence[object]) -> None:
@@ -291,8 +300,11 @@ class ReceiptStore:
 
     def put(self, line: Line, receipts: Iterable[Stored]) -> None:
         """Store receipts."""
-        rows = [(*line, _key(k), basis, r.stage, encode(r)) for k, basis, r in receipts]
-        self.change("REPLACE INTO receipts VALUES (?, ?, ?, ?, ?, ?)", *rows)
+        rows = [
+            (*line, _key(key), basis, each.stage, summary_of(each), encode(each))
+            for key, basis, each in receipts
+        ]
+        self.change("REPLACE INTO receipts VALUES (?, ?, ?, ?, ?, ?, ?)", *rows)
 
     def drop_older(self, line: Line, done: Stored) -> None:
         """Remove the receipts of a row that a success has outdated."""
@@ -307,14 +319,26 @@ class ReceiptStore:
 
     def of_line(self, line: Line) -> Iterator[Stored]:
         """Yield all receipts of a line, in the order of keys and then oldest first."""
-        query = """SELECT key, basis, body FROM receipts
+        return (self.decoded(*each[:3]) for each in self.undecoded(line))
+
+    def undecoded(self, line: Line) -> Iterator[tuple[str, str, str, str]]:
+        """Like `of_line`, but yield each key, basis, text and summary."""
+        query = """SELECT key, basis, body, summary FROM receipts
             WHERE place = ? AND line = ? AND (key, basis) > (?, ?)
             ORDER BY key, basis LIMIT ?"""
-        page = self.query(query, [*line, b"", "", PAGE_ROWS], _stored)
+        page = self.query(query, [*line, b"", "", PAGE_ROWS], _undecoded)
         while page:
             yield from page
-            last = _key(page[-1].key), page[-1].basis
-            page = self.query(query, [*line, *last, PAGE_ROWS], _stored)
+            last = _key(page[-1][0]), page[-1][1]
+            page = self.query(query, [*line, *last, PAGE_ROWS], _undecoded)
+
+    def decoded(self, key: str, basis: str, text: str) -> Stored:
+        """Decode one of those."""
+        try:
+            return Stored(key, basis, decode_receipt(text))
+        except MALFORMED as error:
+            with self._using():
+                raise sqlite3.DatabaseError(error) from None
 
     def put_basis(self, line: Line, name: str, basis: Basis) -> None:
         """Store a basis, and remove those of its line that no receipt has."""

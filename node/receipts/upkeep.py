@@ -13,7 +13,7 @@ from node.receipts.receipt_store import OF_ROW, Line, ReceiptStore, line_of
 SAMPLED = 200  # receipts, in which a file of the present directory is looked for
 OTHERS_MAX = 50  # directories in which the same line has run
 NO_BASIS = "0"  # It is older than any other.
-COPY = """INSERT OR IGNORE INTO receipts SELECT ?, line, key, ?, stage, body
+COPY = """INSERT OR IGNORE INTO receipts SELECT ?, line, key, ?, stage, summary, body
     FROM receipts WHERE place = ? AND line = ? AND stage = ?"""
 
 
