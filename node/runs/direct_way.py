@@ -107,6 +107,13 @@ class DirectTimes:
                 self._spans = {job: (a, b) for job, (a, b) in json.load(file).items()}
 
 
+def _is_being_cut(status: os.stat_result, entry: Entry, submitter: Submitter) -> bool:
+    """Linux shows the new size of a truncated file a moment before its new times."""
+    stamp = stamp_of(status)
+    is_untouched = stamp.changed_ns <= submitter.listed_us * 1000
+    return is_untouched and stamp.modified_ns == entry.time_ns
+
+
 class DirectWay:
     """Starts one run in the real directory. `recording` may block."""
 
@@ -217,6 +224,8 @@ class DirectWay:
         is_later = status and is_touched_since(status, delivered_ns + SLACK_NS)
         if is_delivered and not is_later:
             return False
+        if status is not None and _is_being_cut(status, entry, submitter):
+            return not self._times.covers(time.time_ns(), self._job)
         while status is None:  # Its removal has changed the folder above it.
             path = os.path.dirname(path)
             status = status_of(path)

@@ -80,6 +80,14 @@ def test_it_does_not_begin_on_an_input_that_the_user_has_changed(node, edit):
     assert not (node.work.parent / "out").exists()
 
 
+def test_a_truncation_that_another_task_has_only_begun_is_not_the_users(node):
+    """The kernel sets the size first, and the times after it has freed the blocks."""
+    script = """mkdir d; for i in {1..90}; do head -c 99K /dev/urandom >d/$i; done
+        sync d/*; leoronic_map --direct ': >d/{}; test -d d' -- {1..90} && cat d/*"""
+    code, out, err = sh(node, script)
+    assert (code, out) == (0, ""), err
+
+
 def test_the_changes_of_other_tasks_are_not_taken_for_the_users(node):
     script = """echo 0 >log; leoronic_drain
         leoronic_add --name a 'echo 1 >>log'
