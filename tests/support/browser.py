@@ -102,6 +102,11 @@ class Browser:
         self._call("/alert/" + ("accept" if is_yes else "dismiss"), {})
         return text
 
+    def notice(self):
+        """Wait for a message box, close it, and return its text."""
+        until("a message appears", lambda: request(self.url + "/alert/text")[0] == 200)
+        return self.answer(True)
+
     def screenshot(self, path):
         data = json.loads(request(self.url + "/screenshot")[1])["value"]
         Path(path).write_bytes(base64.b64decode(data))

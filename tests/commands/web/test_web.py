@@ -96,6 +96,24 @@ def test_a_failed_task_is_red_and_a_click_runs_it_again(cluster, browser):
 
 
 @pytest.mark.slow
+def test_a_click_on_retry_converts_no_file_twice(cluster, browser):
+    first, gate = cluster.nodes[0], cluster.ledger.gate
+    folder = first.top / "library"
+    folder.mkdir()
+    line = "echo end >>{}; test -e '%s' || test {} = good" % gate
+    script = 'echo 1 | tee good >bad; leoronic_map --direct --name j "%s" -- good bad'
+    assert first.sh(script % line, cwd=folder)[0] == 1
+    gate.write_text("")
+    browser.show("job/j", "Failures")
+    browser.click("Retry failed")
+    assert "bad is the partial result" in browser.notice()
+    (folder / "bad").write_text("1\n")
+    browser.click("Retry failed")
+    until("all done", lambda: "2 done" in browser.text())
+    assert [path.read_text() for path in folder.iterdir()] == ["1\nend\n"] * 2
+
+
+@pytest.mark.slow
 def test_output_is_shown_as_text_and_result_files_can_be_downloaded(
     cluster, browser, address
 ):
