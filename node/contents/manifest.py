@@ -111,6 +111,7 @@ class Entry(NamedTuple):
     listing: str = ""  # of the git index that the task was given; see git_index.py
     writing: Writing = Writing.UNOBSERVED
     added_from: int = 0
+    was_read: bool | None = None  # what the task was given here; None: unknown
 
     @property
     def is_large(self) -> bool:
@@ -478,6 +479,7 @@ def _with_optional(entry: Entry, given: object) -> Entry:
         listing=_text(values["listing"]),
         writing=Writing(_text(values["writing"])),
         added_from=_number(values["added_from"], 0, entry.size),
+        was_read=None if values["was_read"] is None else _flag(values["was_read"]),
     )
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import os
+import stat
 import struct
 
 TYPE_CHECKING = False  # typing would slow the start
@@ -15,11 +16,14 @@ if TYPE_CHECKING:
     from typing import Iterator
 
 MODIFY, ATTRIB, OPEN, MOVED_FROM, MOVED_TO, DELETE = 0x2, 0x4, 0x20, 0x40, 0x80, 0x200
-CREATE, IS_DIRECTORY = 0x100, 0x40000000
+ACCESS, CLOSE_NOWRITE, CREATE, MOVE_SELF = 0x1, 0x10, 0x100, 0x800
+IS_DIRECTORY, ONESHOT = 0x40000000, 0x80000000
 OVERFLOW = 0x4000  # Events have been lost.
 IGNORED = 0x8000  # A watch has ended.
 EVENT = struct.Struct("iIII")  # the watch, the mask, a cookie, and the name's length
 READ_BYTES = 1 << 16
+FIRST_USE = ACCESS | MODIFY | CLOSE_NOWRITE | MOVE_SELF
+FILES_MAX = 1000  # of one task; an old kernel allows a user 8,192 watches
 
 
 class Inotify:
@@ -37,12 +41,17 @@ class Inotify:
             raise OSError("inotify is not available")
         self._labels: dict[int, str] = {}  # by watch
 
-    def add(self, path: str, mask: int, label: str) -> None:
+    def add(self, path: str, mask: int, label: str) -> int:
         """Watch a file, or the entries of a directory. May block, and raise OSError."""
-        watch = self._libc.inotify_add_watch(self.fd, os.fsencode(path), mask)
+        watch: int = self._libc.inotify_add_watch(self.fd, os.fsencode(path), mask)
         if watch < 0:
             raise OSError(errno.ENOSPC, "no further file can be watched")
         self._labels[watch] = label
+        return watch
+
+    def remove(self, watch: int) -> None:
+        """End a watch, unless it has ended."""
+        self._libc.inotify_rm_watch(self.fd, watch)
 
     def events(self) -> Iterator[tuple[int, str]]:
         """Yield the mask of each event so far, and its label followed by its name."""
@@ -66,11 +75,21 @@ class Inotify:
 
 
 class OpenWatch(Inotify):
-    """Notices which files are opened in some folders of one view after another."""
+    """Notices how one task after another uses its files.
+
+    Of some folders, it tells which files are opened. Of a task's own files, it tells
+    whether they are read before they are written or replaced. Each of those causes only
+    one event. Moving a file aside counts as reading it. A file that is only opened may
+    have been mapped, so nothing is said of that.
+    """
 
     def __init__(self) -> None:
         super().__init__()
         self._known: set[str] = set()
+        self._opened: list[str] = []
+        self._files: dict[int, str] = {}  # by watch
+        self._first_uses: dict[str, int] = {}  # masks, by path
+        self._has_gaps = False
 
     def begin(self, folders: list[str]) -> None:
         """In a new view: watch those of the folders that it has."""
@@ -84,9 +103,41 @@ class OpenWatch(Inotify):
 
     def take_opened(self) -> list[str]:
         """Return the files that were opened for the first time, except new ones."""
-        opened = []
-        for mask, path in self.events():
-            if mask & (OPEN | IS_DIRECTORY) == OPEN and path not in self._known:
-                opened.append(path)
-            self._known.add(path)
+        self._catch_up()
+        opened, self._opened = self._opened, []
         return opened
+
+    def on_task(self, paths: list[str]) -> None:
+        """Before a task: watch those of its inputs that are regular files."""
+        self.take_reads()  # of a task that was abandoned
+        for path in paths:
+            try:
+                if stat.S_ISREG(os.lstat(path).st_mode):
+                    self._files[self.add(path, FIRST_USE | ONESHOT, path)] = path
+            except OSError:
+                pass
+
+    def take_reads(self) -> list[str]:
+        """After a task: return the parent's reply about it, if there is one."""
+        self._catch_up()
+        words = []
+        for watch, path in self._files.items():
+            use = self._first_uses.get(path)
+            if use is None:
+                self.remove(watch)
+            if use != CLOSE_NOWRITE and (use or not self._has_gaps):
+                words.append(
+                    f"{os.fsencode(path).hex()}:{use in (ACCESS, MOVE_SELF):d}"
+                )
+        self._files, self._first_uses, self._has_gaps = {}, {}, False
+        return [" ".join(["read", *words])] if words else []
+
+    def _catch_up(self) -> None:
+        for mask, path in self.events():
+            self._has_gaps |= bool(mask & OVERFLOW)
+            if mask & FIRST_USE:
+                self._first_uses[path] = mask & FIRST_USE
+            elif mask & (OPEN | CREATE):
+                if mask & (OPEN | IS_DIRECTORY) == OPEN and path not in self._known:
+                    self._opened.append(path)
+                self._known.add(path)

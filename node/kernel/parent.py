@@ -21,6 +21,7 @@ Replies are lines:
     asks QUESTION           with a pipe for the answer; see question_filter.py
     opened PATH...          in hex: files in its view's watched folders, each once
     wrote PATH:LOOK...      in hex: how a task has written its files; see write_log.py
+    read PATH:FLAG...       in hex: whether it has first read its inputs; see inotify.py
     breach REASON           a sealed copy must be killed; see node/view/seal/
     disturbed REASON        the same, but another copy may well succeed
     signal NUMBER           this process received a signal while the task ran
@@ -81,7 +82,7 @@ if TYPE_CHECKING:
 
         def close(self) -> None: ...
 
-    class ViewWatch(Protocol):
+    class UseWatch(Protocol):
         """The class OpenWatch of node/kernel/inotify.py."""
 
         fd: int
@@ -89,6 +90,10 @@ if TYPE_CHECKING:
         def begin(self, folders: list[str]) -> None: ...
 
         def take_opened(self) -> list[str]: ...
+
+        def on_task(self, paths: list[str]) -> None: ...
+
+        def take_reads(self) -> list[str]: ...
 
     class ViewRenamer(Protocol):
         """The class Renamer of node/kernel/rename_filter.py."""
@@ -109,7 +114,7 @@ if TYPE_CHECKING:
     Sealing = tuple[Sources, str]  # novm
     Words = list[str]  # novm
     View = tuple[Sources, int, str, list[Words], Words, Words, Sealing | None]  # novm
-    Task = tuple[bytes, Environ, bool]  # novm; and whether it is plain words
+    Task = tuple[bytes, Environ, bool, Words]  # novm; whether it is plain; its inputs
     Tasks = list[Task]  # novm
 
 
@@ -278,9 +283,9 @@ def _load(sources: Sources) -> ModuleType:
     return module
 
 
-def _open_watch(source: tuple[str, str]) -> ViewWatch | None:
+def _open_watch(sources: Sources) -> UseWatch | None:
     try:
-        watch: ViewWatch = _load([source]).OpenWatch()
+        watch: UseWatch = _load(sources).OpenWatch()
     except OSError:  # The user has too many.
         return None
     return watch
@@ -320,7 +325,7 @@ class Parent:
         self._shell = 0  # the pid of the task's bash, until that has ended
         self._client: ViewEntrance | None = None  # set by the first task in a view
         self._renamer: ViewRenamer | None = None  # set when a task first needs it
-        self._watch: ViewWatch | None = None  # likewise
+        self._watch: UseWatch | None = None  # likewise
         self._make_undoer: Callable[..., ViewUndoer] | None = None
         self._status: int | None = None  # of the bash, until that is reported
         self._programs: dict[bytes, str] = {}  # name -> path, in the batch's view
@@ -352,6 +357,11 @@ class Parent:
         if paths:
             self._reply([" ".join(["opened", *(os.fsencode(p).hex() for p in paths)])])
 
+    def _take_uses(self) -> list[str]:
+        """After a task: return the replies about how it has used its files."""
+        reads = self._watch.take_reads() if self._watch else []
+        return reads + (self._renamer.take_writes() if self._renamer else [])
+
     def _receive(self) -> tuple[bytes, list[int]]:
         """Wait for a request; return it and its descriptors."""
         space = socket.CMSG_SPACE(struct.calcsize("3i"))
@@ -373,8 +383,9 @@ class Parent:
     def _start(self) -> bool:
         """Wait for a request and start its bash; return whether that worked."""
         request, fds = self._receive()
-        *fields, copy_filter, view, batch = marshal.loads(request)
+        *fields, watching, copy_filter, view, batch = marshal.loads(request)
         tasks, directory, stdin, variables, umask = fields
+        self._watch = self._watch or (_open_watch(watching) if watching else None)
         os.umask(self._umask if umask is None else umask)
         self._received_signals()  # Earlier ones are not this task's doing.
         hard = resource.getrlimit(RLIMIT_LOCKS)[1]
@@ -422,7 +433,9 @@ class Parent:
         self._status = None
         if self._renamer is not None:
             self._renamer.on_task()
-        command, variables, is_plain = task
+        command, variables, is_plain, inputs = task
+        if self._watch is not None:
+            self._watch.on_task(inputs)
         environ.update(variables)
         if is_plain and self._spawn_plain(command.split(), environ, fds):
             return
@@ -455,7 +468,7 @@ class Parent:
     ) -> None:
         """Start bash in a view, or report that the view cannot be entered."""
         sources, server, scratch, steps, overlays, watched, sealing = view
-        (_, client_source), watch_source, *filter_sources = sources
+        (_, client_source), *filter_sources = sources
         undoer: ViewUndoer | None = None
 
         def start(root: str) -> None:
@@ -471,9 +484,6 @@ class Parent:
 
         try:
             client = self._client_of(server, client_source)
-            self._watch = self._watch or (
-                _open_watch(watch_source) if watched else None
-            )
             if sealing:
                 self._seal(sealing, environ)
             elif overlays and self._renamer is None:
@@ -562,7 +572,7 @@ class Parent:
             folder = f"left-{number}" if has_written else ""
             usage = f"{self._status} {self._cpu_s:.3f} {self._peak_bytes}"
             self._status = None
-            lines = self._renamer.take_writes() if self._renamer else []
+            lines = self._take_uses()
             self._reply(
                 [*lines, f"quick {usage} {at!r} {took_s:.4f} {folder} {out} {err}"]
             )
@@ -595,8 +605,9 @@ class Parent:
             has_children = self._look()
             self._report_opens()
             lines = ["signal %d" % number for number in self._unreported[:1]]
-            if self._renamer is not None and not has_children:
-                lines += self._renamer.take_writes() + self._renamer.end()
+            if not has_children:
+                lines += self._take_uses()
+                lines += self._renamer.end() if self._renamer else []
             if self._client is not None and not has_children:
                 self._client.leave()
             usage = "%.3f %d" % (self._cpu_s, self._peak_bytes)

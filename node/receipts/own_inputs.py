@@ -1,21 +1,23 @@
 """Telling a file that a task has converted from one that it has merely overwritten.
 
-A view sees which of the unsent files a task reads. Nothing sees that for a file that
-was sent, or in a direct run. The first row that matches decides; it is all pure.
+A view knows which of the unsent files it has served. For the others, and in a direct
+run, the task's parent process watches the files of its row (node/kernel/inotify.py), up
+to a limit. The first row that matches decides; it is all pure.
 
 the task has changed or removed a file that                has it read that file?
 ---------------------------------------------------------  ----------------------
 was not there, or that the same row has made before        no
-it has appended to or removed                              yes
+it has appended to or removed, or was seen to read first   yes
 a view has served                                          as observed
 is a value, or lies in a folder that is one                yes
-the line redirects to                                      no
+was seen to stay unread, or that the line redirects to     no
 is not the only file of its row                            unlikely
 it has renamed another over, or opened to read and write   yes
 any other                                                  possible
 
-A file that it has read is its *own input* if that is a value or in one, or if it is not
-common to all tasks and the row has no other file.
+A file that it has read is its *own input* if that is a value or in one; or if the row
+has no other file, and this is not common to all tasks; or if the row names it, and the
+read was seen.
 """
 
 from __future__ import annotations
@@ -44,7 +46,8 @@ class PathChange(NamedTuple):
     is_equal: bool = False  # It has written the same contents again.
     is_append: bool = False
     is_update: bool = False  # see node/kernel/write_log.py
-    was_read: bool | None = None  # None: unobserved
+    was_read: bool | None = None  # by a view's server; None: unobserved
+    was_seen_read: bool | None = None  # likewise, by a watch
 
 
 def is_found(path: str, searches: Sequence[str]) -> bool:
@@ -66,6 +69,7 @@ def results_of(
     )
     is_sole = all(path in changes or path in earlier for path in files)
     shared = {*basis.files, *basis.code, *basis.outputs}
+    outputs = {*receipt.outputs, *basis.outputs}
     results = {}
     for path, change in changes.items():
         is_named = path in receipt.files or path in receipt.outputs
@@ -74,19 +78,21 @@ def results_of(
         is_common = not (is_named or is_value) and (path in shared or change.is_append)
         if not change.had_file or (path in earlier and not earlier[path].reading):
             reading = ReadBefore.NO
-        elif change.is_append or change.version is None:
+        elif change.is_append or change.version is None or change.was_seen_read:
             reading = ReadBefore.YES
         elif change.was_read is not None:
             reading = ReadBefore.YES if change.was_read else ReadBefore.NO
         elif is_value:
             reading = ReadBefore.YES
-        elif path in receipt.outputs or path in basis.outputs:
+        elif change.was_seen_read is False or path in outputs:
             reading = ReadBefore.NO
         elif is_common or not is_sole:
             reading = ReadBefore.UNLIKELY
         else:
             reading = ReadBefore.YES if change.is_update else ReadBefore.POSSIBLE
-        is_own = (is_value or (is_sole and not is_common)) and not root_of(path)
+        is_seen = change.was_seen_read is True and path in receipt.files
+        is_of_row = is_seen or (is_sole and not is_common)
+        is_own = (is_value or is_of_row) and not root_of(path)
         is_converted = is_own and reading is ReadBefore.YES
         if not (is_converted and change.is_equal):  # That is still an input.
             results[path] = LeftFile(change.version, reading, is_converted, is_common)

@@ -20,6 +20,7 @@ from node.contents.content_store import ContentStore
 from node.contents.manifest import Entry, Kind, Writing
 from node.contents.repositories import root_of
 from node.contents.unsent_versions import PREFIX, was_read
+from node.kernel.inotify import FILES_MAX
 from node.receipts.disk_looks import DiskLooks, is_outside
 from node.receipts.own_inputs import PathChange, kind_of, results_of
 from node.receipts.receipt import (
@@ -105,6 +106,7 @@ def change_of(entry: Entry) -> PathChange:
         is_update=entry.writing is Writing.UPDATE
         or (entry.writing is Writing.UNOBSERVED and entry.is_recreated),
         was_read=was_read(entry.base) if entry.base.startswith(PREFIX) else None,
+        was_seen_read=entry.was_read,
     )
 
 
@@ -191,9 +193,10 @@ class Recorder:
         """Find the results among a run's changes, and add any unseen ones."""
         ending, receipt, basis = self._ending, self._receipt, self._basis
         watch = self._watch
-        if watch is not None:
-            changes = watch.changes()
-        elif ending.is_blind and (ending.is_direct or _reaches_outside(receipt, basis)):
+        is_unseen = ending.is_blind and (
+            ending.is_direct or _reaches_outside(receipt, basis)
+        )
+        if is_unseen and watch is None:
             paths = self._paths.may_be_written()
             watch = UnseenWrites.from_add(
                 self._disk, self._basis_name, receipt, paths, ending.is_direct
@@ -326,10 +329,25 @@ class Recorder:
             self._store.sync()
         return ""
 
-    def end(self, has_succeeded: bool) -> None:
-        """After a direct run: record what it has changed."""
+    def inputs(self) -> list[str]:
+        """After `begin`: return the real paths of the files that it may replace."""
+        before = self._watch.before if self._watch and self.has_receipt else {}
+        files = [
+            path for path, version in before.items() if version and version.is_file
+        ]
+        files.sort(key=lambda path: path not in self._receipt.files)
+        return list(map(self._paths.real, files[:FILES_MAX]))
+
+    def end(self, has_succeeded: bool, reads: Mapping[str, bool]) -> None:
+        """After a direct run: record what it has changed. See FinishedRun.reads."""
         self._ending = self._ending._replace(succeeded=has_succeeded)
-        self.classify({})
+        changes = self._watch.changes() if self._watch else {}
+        self.classify(
+            {
+                path: change._replace(was_seen_read=reads.get(self._paths.real(path)))
+                for path, change in changes.items()
+            }
+        )
         if self.finish() and any(r.is_converted for r in self.results.values()):
             self._store.sync()
 

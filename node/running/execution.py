@@ -51,6 +51,12 @@ def _write_report(words: Sequence[str]) -> WriteReport:
     return WriteReport(appended, updated)
 
 
+def _read_report(words: Sequence[str]) -> dict[str, bool]:
+    """Parse the reply `read`; see node/kernel/inotify.py."""
+    pairs = (word.split(":") for word in words)
+    return {os.fsdecode(bytes.fromhex(name)): flag == "1" for name, flag in pairs}
+
+
 class Execution:
     """A task's processes in a slot.
 
@@ -77,6 +83,7 @@ class Execution:
         self.unrenamed = ""  # a path that its view has refused to rename
         self.unlinked = ""  # a path at which it has refused a hard link
         self.writes: dict[int, WriteReport] = {}  # by the task's place in its batch
+        self.reads: dict[int, dict[str, bool]] = {}  # likewise; see FinishedRun
         self.left_writing = ""  # a file that was being written when it had to be killed
         self.is_result: Callable[[str], bool] = lambda path: False  # for a file's path
         self.sign = ""  # another limit of its view, which would explain a failure
@@ -145,8 +152,8 @@ class Execution:
             self._finish()
         elif kind in ("unmounted", "unrenamed", "unlinked", "sign", "interrupted"):
             self._on_limit(kind, rest)
-        elif kind == "wrote":
-            self.writes[len(self.quick_ends)] = _write_report(rest.split())
+        elif kind in ("opened", "read", "wrote"):
+            self._on_files(kind, rest.split())
         elif kind == "breach":
             self.breach = rest
             self.abort(rest)
@@ -155,8 +162,6 @@ class Execution:
             self.abort(rest)
         elif kind == "asks":
             self._ask(*rest.split())
-        elif kind == "opened":
-            self._on_opened(rest.split())
         elif kind == "watch":
             self.at, started_at = map(float, rest.split())
             self._started_at = min(started_at, self.paused_at or started_at)
@@ -179,9 +184,13 @@ class Execution:
         else:
             self.may_lack_a_rename = True
 
-    def _on_opened(self, paths: Sequence[str]) -> None:
-        if self.observer is not None:
-            self.observer.on_opened([os.fsdecode(bytes.fromhex(p)) for p in paths])
+    def _on_files(self, kind: str, words: Sequence[str]) -> None:
+        if kind == "wrote":
+            self.writes[len(self.quick_ends)] = _write_report(words)
+        elif kind == "read":
+            self.reads[len(self.quick_ends)] = _read_report(words)
+        elif self.observer is not None:
+            self.observer.on_opened([os.fsdecode(bytes.fromhex(p)) for p in words])
 
     def _on_end(self, usage: str) -> None:
         *status, cpu_s, peak_bytes = usage.split()

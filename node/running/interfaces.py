@@ -73,7 +73,7 @@ UNBOUND = SlotBinding()
 class ViewEntry(NamedTuple):
     """How a task's bash gets into its view; see node/kernel/namespaces.py."""
 
-    sources: list[tuple[str, str]]  # by name: namespaces, inotify, and the filter's
+    sources: list[tuple[str, str]]  # by name: namespaces, and the filter's
     server: int  # the pid of the view's server
     scratch: str  # the directory in which the steps begin
     steps: list[list[str]]
@@ -110,7 +110,9 @@ class PreparedRun(NamedTuple):
     umask: int | None = None  # None for the node's
     view: ViewEntry | None = None
     followers: Sequence[str] = ()  # the commands of the next runs, to start likewise
-    tools: Container[str] = ()  # programs that those may start without a bash
+    # For it and for each follower: the files of which it is noticed if they are read.
+    inputs: Sequence[list[str]] = ()
+    tools: Container[str] = ()  # programs that followers may start without a bash
     is_direct: bool = False  # It writes straight to its caller's files.
     stray_path: str = ""  # It is void if it prints this name of its workspace.
     copy_filter: Sequence[tuple[str, str]] = ()  # its modules, for a run without a view
@@ -152,6 +154,8 @@ class FinishedRun(NamedTuple):
     sign: str = ""  # another limit of its view, which would explain a failure
     may_lack_a_rename: bool = False  # because a signal has interrupted one
     writes: WriteReport | None = None  # None if no filter has observed it
+    # For some of its inputs, by absolute path: whether it has read them before writing.
+    reads: Mapping[str, bool] = {}
     was_stopped: bool = False  # It has not ended by itself.
     has_lacked_room: bool = False  # The disk of the workspaces was full, so it is void.
     is_last: bool = True  # of its batch; its writes are still where it made them

@@ -23,7 +23,7 @@ LENGTH, DESCRIPTORS = struct.Struct("I"), struct.Struct("2i")  # as in parent.py
 MARSHAL_VERSION = 4  # every Python since 3.4 reads it
 READ_BYTES = 1 << 16
 REPLIES = "refused unmounted unrenamed unlinked interrupted breach disturbed".split()
-REPLIES += "asks sign opened wrote watch signal exited gone".split()
+REPLIES += "asks sign opened wrote read watch signal exited gone".split()
 PLAIN_WORDS = re.compile(r"[-+,./0-9:=@A-Z_a-z ]+")  # Bash gives these no meaning.
 CODEC = sys.getfilesystemencoding(), sys.getfilesystemencodeerrors()  # as in fsencode
 
@@ -31,6 +31,7 @@ CODEC = sys.getfilesystemencoding(), sys.getfilesystemencodeerrors()  # as in fs
 # folder, which may be replaced by another version or lie on a server that hangs.
 BOOTSTRAP = "import os; exec(os.read(0, 1 << 16))"
 SOURCE = program.source_of("node/kernel/parent.py").encode()
+WATCHING = program.modules_of("node/kernel/inotify.py")
 
 
 class InheritedState(NamedTuple):
@@ -109,9 +110,10 @@ class Slot:
         """
         commands = (task.command, *task.followers)
         tools = task.tools if len(own) > 1 else ()
+        inputs = task.inputs or [[]] * len(own)
         tasks = [
-            (os.fsencode(command), _encoded(variables), _is_plain(command, tools))
-            for command, variables in zip(commands, own)
+            (os.fsencode(line), _encoded(variables), _is_plain(line, tools), paths)
+            for line, variables, paths in zip(commands, own, inputs)
         ]
         fields = tasks, task.directory, task.stdin, _encoded(task.variables), task.umask
         view = batch = None
@@ -123,8 +125,9 @@ class Slot:
                 batch = is_merged, *(task.view.undoing or ())
         self.quick_ends = []
         self.binding = self.binding if task.binding == UNBOUND else task.binding
+        watching = WATCHING if any(inputs) or (task.view and task.view.watched) else []
         request = marshal.dumps(
-            (*fields, list(task.copy_filter), view, batch), MARSHAL_VERSION
+            (*fields, watching, list(task.copy_filter), view, batch), MARSHAL_VERSION
         )
         request = LENGTH.pack(len(request)) + request
         fds = [task.stdin, *outputs] if isinstance(task.stdin, int) else outputs
@@ -188,7 +191,7 @@ class Slot:
                 self.quick_ends.append(_quick_end(line.decode()))
             else:
                 self._dispatch(line.decode("utf-8", "replace"))
-                has_news |= not line.startswith(b"wrote")
+                has_news |= not line.startswith((b"wrote", b"read "))
         return None if has_news else NO_NEWS
 
     def drain(self) -> None:

@@ -131,6 +131,7 @@ class DirectWay:
         self._receipt: Recorder | None = None  # while the run may write
         self._backups: dict[str, tuple[Stamp, str]] = {}  # by an edited result's path
         self._top = ""  # the directory without links
+        self._inputs: list[str] = []  # see PreparedRun
         self._record = run.record
         self._recorder = recorder
         self._job = run.record.label or run.record.key
@@ -150,6 +151,7 @@ class DirectWay:
             command=record.needs.typed or record.command,
             variables={**task.variables, "PWD": self._directory},
             is_direct=True,
+            inputs=[self._inputs],
             is_result=lambda path: is_within(path, self._top),
         )
 
@@ -173,6 +175,7 @@ class DirectWay:
             return obstacle
         for path in receipt.edited():
             self._back_up(path)
+        self._inputs = receipt.inputs()
         self._times.begin(self._job)
         self._receipt = receipt
         return ""
@@ -255,9 +258,8 @@ class DirectWay:
         if is_full(self._directory):
             void = Void(Lack.ROOM, "the disk of its directory is full")
         with suppress(OSError):  # The receipt of `begin` then counts as a failure's.
-            receipt.end(
-                has_succeeded=void is None and run is not None and run.has_succeeded
-            )
+            has_succeeded = void is None and run is not None and run.has_succeeded
+            receipt.end(has_succeeded, run.reads if run else {})
         return CollectedRun(void=void, remarks=remarks)
 
     def discard(self) -> None:

@@ -98,7 +98,7 @@ class Judge:
         )
         ended = ended._replace(void=_refusal_of_processor(run))
         files = self._finished(run, ended)._replace(
-            is_last=False, folder=end.folder, writes=run.writes
+            is_last=False, folder=end.folder, writes=run.writes, reads=run.reads
         )
         return EndingRun(run, ended, files)
 
@@ -141,6 +141,7 @@ class Judge:
             unrenamed=execution.unrenamed,
             unlinked=execution.unlinked,
             writes=execution.writes.get(len(execution.quick_ends)),
+            reads=execution.reads.get(len(execution.quick_ends), {}),
             sign=execution.sign,
             may_lack_a_rename=execution.may_lack_a_rename,
             was_stopped=bool(execution.cause),

@@ -53,6 +53,7 @@ class LocalRun:
         self.units: Mapping[str, Sequence[int]] = {}  # its counted resources
         self.has_connected = False  # known once it has ended
         self.writes: WriteReport | None = None  # likewise
+        self.reads: Mapping[str, bool] = {}  # likewise
         self.stop: tuple[str, float] | None = None  # an order to stop: why, and grace
 
 
@@ -130,6 +131,7 @@ class RunBatch:
             runs[number].has_connected = True
         for number, run in enumerate(runs[:count]):
             run.writes = execution.writes.get(number)
+            run.reads = execution.reads.get(number, {})
         self.room.is_shared |= any(end.folder for end in execution.quick_ends)
         self.range.waiting[:0] = runs[count + 1 :]
         self.followers = []

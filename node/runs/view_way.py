@@ -62,8 +62,7 @@ LENT_FROM = 200
 WATCHED_MAX = 1000  # folders of inputs; an old kernel allows a user 8,192 watches
 
 # The code that a task's parent process needs to mount the view, and to reset it.
-SOURCES = program.modules_of("node/kernel/namespaces.py", "node/kernel/inotify.py")
-SOURCES += FILTER
+SOURCES = program.modules_of("node/kernel/namespaces.py") + FILTER
 UNDOING = program.source_of("node/view/writes/undoing.py")
 
 
@@ -217,7 +216,7 @@ class ViewWay:
                 os.mkdir(f"{scratch}/{name}")
         if self._layers is not None:
             self._layers.build(self._lends_all)
-        directory.build(layout)
+        directory.build(layout, self._layers.tasks[1:] if self._layers else ())
         folders = folders_of(["", *layout.items, *layout.lent])
         folders |= self._layers.folders if self._layers else set()
         self._input_folders = sorted(folders, key=len)[:WATCHED_MAX]

@@ -25,7 +25,9 @@ from node.workspace.result_capture import ResultCapture
 from node.workspace.reusable_workspaces import ReusableWorkspace, ReusableWorkspaces
 from node.workspace.run_files import RunFiles
 from node.workspace.snapshot import named_layers
+from node.workspace.watched_inputs import watched_inputs
 from node.workspace.workspace import WorkspaceDirectory
+from node.workspace.writing import with_reads
 from records.digests import is_in_place
 from records.ended import INPUT_CHANGED, OUT_OF_ROOM, RESULT_CHANGED, Lack, Void
 from records.needs import Needs, Workspace
@@ -84,6 +86,8 @@ class RunDirectory:
         self.fetched: list[str] = []  # digests; the store keeps them until released
         self.takes_all_results = False  # of earlier tasks, whatever it names
         self.has_interims = False  # see node/runs/interim.py
+        self._top = ""  # where the task sees the workspace
+        self._inputs: list[list[str]] = []  # see PreparedRun
         submitter = run.record.needs.submitter
         self._monitors_itself = submitter is not None and submitter.is_pool
         self._stands_in = way is Way.PLAIN and _stands_in(run.record.needs, self.files)
@@ -117,6 +121,7 @@ class RunDirectory:
         jobs = [job + self._kind for job in (record.label, *record.needs.after)]
         self.slot = self.slots.take(self._name, jobs, self._inner)
         self._is_taken = True
+        self._top = self.slot.workspace.path if self._way is Way.PLAIN else directory
         if record.needs.workspace is None or not record.needs.after:
             return None
         try:
@@ -253,9 +258,11 @@ class RunDirectory:
             os.makedirs(os.path.dirname(reusable.workspace.path))
         return True
 
-    def build(self, layout: Layout) -> None:
+    def build(self, layout: Layout, followers: Sequence[Record] = ()) -> None:
         """In the thread: make the workspace equal to a layout."""
         self.claim()
+        tasks = self.record, *followers
+        self._inputs = watched_inputs(tasks, self.slots.read_manifest, self._top)
         given = self.record.needs.workspace
         if given is not None and given.stdin and not is_in_place(given.stdin):
             self.files.contents.restore(given.stdin)
@@ -278,6 +285,7 @@ class RunDirectory:
         own = f"/{os.path.basename(self.slot.folder)}/"
         return task._replace(
             variables=variables,
+            inputs=self._inputs,
             stray_path=self._stray_path,
             is_result=lambda path: own in path and not is_cache(path),
         )
@@ -336,7 +344,7 @@ class RunDirectory:
         changes = workspace.changes()
         if run.is_last:
             self._changes = changes
-        return self.without_program(changes)
+        return with_reads(self.without_program(changes), run.reads, self._top)
 
     def without_program(self, changes: Changes) -> Changes:
         """Drop the removals of the program files that a pool's task was sent."""

@@ -1,9 +1,13 @@
 """Marking a run's changes with how it has written each file. Pure.
 
-node/kernel/write_log.py observes that, and node/delivery/conflicts.py uses it.
+node/kernel/write_log.py observes that, and node/delivery/conflicts.py uses it. Whether
+it has read a file first comes from node/kernel/inotify.py, and serves its receipt.
 """
 
 from __future__ import annotations
+
+import os
+from typing import Mapping
 
 from node.contents.manifest import Entry, Kind, Writing
 from node.contents.repositories import root_of
@@ -36,4 +40,15 @@ def with_writing(
         return entry._replace(writing=Writing.UPDATE if is_update else Writing.PLAIN)
 
     entries = [marked(e) if e.kind is Kind.FILE else e for e in changes.entries]
+    return changes._replace(entries=entries)
+
+
+def with_reads(changes: Changes, reads: Mapping[str, bool], top: str) -> Changes:
+    """Return changes that say which replaced files the task at `top` has read."""
+    if not reads:
+        return changes
+    entries = [
+        e._replace(was_read=reads.get(os.path.join(top, e.path))) if e.base else e
+        for e in changes.entries
+    ]
     return changes._replace(entries=entries)

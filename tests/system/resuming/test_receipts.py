@@ -1,5 +1,7 @@
 """A value is skipped only on proof, and that proof outlasts the queue."""
 
+import shlex
+
 import pytest
 
 from records.ways import Way
@@ -80,6 +82,67 @@ def test_the_value_need_not_be_the_path(caller, line, value):
     script += "echo 'sh s.sh photos/$1' >within.sh\n"
     script += f"{resume} echo >>s.sh; {resume} cat photos/a"
     assert caller.check(script) == "xx\n"
+
+
+EACH_WAY = pytest.mark.parametrize(
+    "way, options",
+    [
+        (Way.LOCAL, ""),
+        (Way.LOCAL, "--direct"),
+        (Way.FULL, ""),
+        (Way.PLAIN, ""),
+        extra(Way.DIRECTORY, "--no-copy"),
+    ],
+)
+# Each script gets a file that exists, and leaves a line more than it has read from it.
+CONVERTING = {
+    "truncates": 'old=$(cat $1); echo "$old\nnew" >$1',
+    "still reads": '{ read old; echo "$old\nnew" >$1; } <$1',
+    "moves aside": "mv $1 $1.old; echo new | cat $1.old - >$1; rm $1.old",
+    "renames over": "sed -i '$anew' $1",
+}
+OVERWRITING = {
+    "truncates": "echo new >$1",
+    "reads back": "{ echo new; cat $1 >/dev/null; } >$1",
+    "renames over": "echo new >$1.new; mv $1.new $1",
+}
+
+
+def after_an_edit(caller, options, scripts):
+    """Run scripts alone and with a second file, edit them, and continue their maps.
+
+    Return the set of the resulting texts, for each script and line.
+    """
+    values = ["it's", "a b", *map(str, range(10))]  # Short tasks run in batches.
+    words = " ".join(map(shlex.quote, values))
+    # With equal lines, the directory of an earlier test would seem to have moved here.
+    code = caller.top.name + ".sh"
+    found = {}
+    for name, script in scripts.items():
+        for line in f"sh {code} photos/{{}}", f"sh {code} photos/{{}} notes/{{}}":
+            folder = caller.folder / str(len(found))
+            for path in (folder / f / v for f in ("photos", "notes") for v in values):
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_text("old\n")
+            (folder / "notes/0").write_bytes(bytes(2 << 20))  # Small ones are shared.
+            (folder / code).write_text(f"IFS=; {script}\n")
+            resume = f"leoronic_map --resume {options} '{line}' -- {words}\n"
+            caller.check(f"{resume} sed -i s/new/newer/g *.sh; {resume}", cwd=folder)
+            found[name, line] = {path.read_text() for path in folder.glob("photos/*")}
+    caller.allow_any_way()
+    return found
+
+
+@EACH_WAY
+def test_a_file_that_a_task_has_read_and_replaced_is_converted_once(caller, options):
+    found = after_an_edit(caller, options, CONVERTING)
+    assert found == dict.fromkeys(found, {"old\nnew\n"})
+
+
+@EACH_WAY
+def test_a_file_that_a_task_has_replaced_unread_is_made_again(caller, options):
+    found = after_an_edit(caller, options, OVERWRITING)
+    assert found == dict.fromkeys(found, {"newer\n"})
 
 
 @at_home
@@ -216,6 +279,24 @@ def test_a_map_continues_on_the_disk_to_which_its_link_now_leads(caller, link):
             assert caller.check(script) == "b\n"
             assert files_in(new.point) == {"a": b"1\n", "b": b"1\n"}
         assert not old.beneath()
+
+
+@at_home
+@DIRECTLY
+def test_a_library_continues_after_its_disk_is_mounted_elsewhere(caller, direct):
+    maps = f"""cd raw; {DOUBLE % direct} cd ../site
+        leoronic_map --resume {direct} 'cp {{}} {{}}.out; echo {{}}' -- ?; cd ..\n"""
+    with removable_disk(caller.top / "first", caller.uid) as disk:
+        script = f"mkdir raw site; echo x | tee raw/a site/a >site/b; {maps}"
+        assert caller.check(script, cwd=disk.point).split() == ["a", "b"]
+        disk.unmount()
+        disk.point = caller.top / "second"
+        disk.point.mkdir()
+        disk.mount()
+        script = f"echo edit >site/a.out; echo x | tee raw/c >site/c; {maps}"
+        out = caller.check(script + "cat raw/* site/*.out", cwd=disk.point)
+        assert out.split() == ["c", "xx", "xx", "edit", "x", "x"]
+    caller.allow_any_way()
 
 
 @at_home
