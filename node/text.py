@@ -1,23 +1,21 @@
-"""Read text as people save it: any common encoding or line end.
+"""Reading lists of values, and words that people have pasted. Pure.
 
-Task files, value lists, CSV tables, sizes, settings and the cookie all pass through
-here. The functions do no I/O. Clean UTF-8 keeps its meaning, and unreadable input
-raises `TextError` with the cause and the fix. `decode` reports a guess through `warn`;
-the values and tables of a map are never guessed at.
-
-The decoder itself is in the Python package, which needs it for .leoronicignore.
+Unreadable input raises `TextError` with the cause and the fix. The decoder itself is in
+the Python package, which needs it for .leoronicignore.
 """
 
 from __future__ import annotations
 
 import re
+from codecs import BOM_UTF8, BOM_UTF16_LE
+from typing import Callable
 
-from leoronic.shared.decoding import BYTE_ORDER_MARKS, FORMATS, wide_encoding
-from leoronic.shared.decoding import SAMPLE_BYTES as SAMPLE_BYTES
+from leoronic.shared.decoding import NotText as NotText
 from leoronic.shared.decoding import TextError as TextError
-from leoronic.shared.decoding import Warn as Warn
 from leoronic.shared.decoding import decode as decode
 from leoronic.shared.decoding import split_lines as split_lines
+
+Warn = Callable[[str], object]
 
 COLOUR_CODE = "\x1b["
 KEEPING_RETURNS = "To keep them, add -0 to the map and pipe it through: tr '\\n' '\\0'"
@@ -75,41 +73,23 @@ def parse_bool(text: str) -> bool:
 # --- lists of values ------------------------------------------------------------------
 
 
-def decode_exactly(data: bytes) -> str:
-    """Like `decode`, but refuse a text whose encoding would have to be guessed."""
-    guesses: list[str] = []
-    text = decode(data, guesses.append)
-    if guesses:
-        valid = re.split(
-            "[\udc80-\udcff]", data.decode("utf-8", "surrogateescape"), maxsplit=1
-        )
-        line = valid[0].count("\n") + 1
-        raise TextError(
-            f"is not UTF-8 in line {line}. Save it as UTF-8, or give the map its "
-            "encoding, as in: --encoding cp1252"
-        )
-    return text
-
-
-def read_values(data: bytes, nul: bool = False) -> list[str]:
+def read_values(data: bytes, encoding: str = "", nul: bool = False) -> list[str]:
     """Read one value a line, skipping blank lines; `nul` means that NUL ends a value.
 
     The output of `find -print0` is recognized even without `nul`. Values may be file
     names, so they keep their bytes, and a carriage return too. The exception is a list
     from Windows, which has a byte order mark or CRLF after every line.
     """
-    raw = data.decode("utf-8", "surrogateescape")
-    if nul or _is_nul_separated(data):
-        values = raw.split("\0")
-        if not nul:
-            return [value for value in values if value]
+    if nul or (not encoding and _is_from_print0(data)):
+        errors = "strict" if encoding else "surrogateescape"
+        values = data.decode(encoding or "utf-8", errors).split("\0")
         return values if values[-1] else values[:-1]
-    is_marked = raw.startswith("\ufeff") or bool(wide_encoding(data))
-    text = decode_exactly(data) if is_marked else raw
+    is_text = encoding or data.startswith(BOM_UTF8) or b"\0" in data
+    text = (
+        decode(data, encoding) if is_text else data.decode("utf-8", "surrogateescape")
+    )
     if _has_windows_ends(text):
-        text = re.sub(r"\r(?=\n|\Z)", "", decode_exactly(data))
-    elif not is_marked:
-        decode(data[:SAMPLE_BYTES])  # This refuses a spreadsheet or an archive.
+        text = re.sub(r"\r(?=\n|\Z)", "", decode(data, encoding))
     return [line for line in text.split("\n") if plain(line)]
 
 
@@ -139,12 +119,7 @@ def _has_windows_ends(text: str) -> bool:
     return is_every_line
 
 
-def _is_nul_separated(data: bytes) -> bool:
-    if b"\0" not in data or data.startswith(tuple(FORMATS)):
-        return False
-    if any(data.startswith(mark) for mark, _ in BYTE_ORDER_MARKS):
-        return False
-    # "a", "b" with NULs is also "ab" in UTF-16; only a line end settles it.
-    encoding = wide_encoding(data)
-    sample = data[:SAMPLE_BYTES].decode(encoding, "replace") if encoding else ""
-    return "\n" not in sample and "\r" not in sample
+def _is_from_print0(data: bytes) -> bool:
+    """Each value ends in NUL, and none is empty or a line end, as in other files."""
+    is_other = data.startswith(BOM_UTF16_LE) or re.search(rb"(?:^|\0)[\r\n]?\0", data)
+    return data.endswith(b"\0") and not is_other

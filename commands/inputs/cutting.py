@@ -14,7 +14,8 @@ import re
 import shlex
 from typing import Iterator, NamedTuple
 
-from commands.inputs.piece_header import header_mark, header_of
+from commands.inputs import piece_header
+from commands.inputs.piece_header import header_mark, table_in
 from commands.inputs.quoted_cells import QuotedCells
 from commands.inputs.sequence_records import (
     FASTQ,
@@ -22,7 +23,6 @@ from commands.inputs.sequence_records import (
     sequence_format,
     skip_line,
 )
-from commands.inputs.table_shape import shape_of
 from commands.port.wording import quoted
 
 # Without --block: enough pieces to keep a few machines busy to the end, each of which
@@ -54,7 +54,7 @@ class CutRules(NamedTuple):
     """The options that say how to cut.
 
     Their text is part of each piece's name, so with another field --resume would repeat
-    the pieces of an earlier release.
+    the pieces of stored jobs.
     """
 
     block_bytes: int = 0  # 0: by the file's size
@@ -97,8 +97,8 @@ class Cutter:
         self._count = self._lines = 0  # the lines are counted only if records need it
         self._header_lines = header_lines  # 0: by the rules and the file
         self._notes: list[str] = []
-        self._shape = shape_of(self._sample)
-        self._cells = QuotedCells(file, self._shape)
+        self._table = table_in(self._sample)
+        self._cells = QuotedCells(file, self._table)
         self._sequences = sequence_format(self._sample)
         self._is_wrapped = bool(
             self._sequences and self._sequences.is_wrapped(self._sample)
@@ -132,7 +132,7 @@ class Cutter:
             return f"the size of {name} is unknown. Copy it to an ordinary file first"
         is_guessed = self.rules.has_header and not self._header_lines
         if is_guessed and not header_mark(self._sample):
-            if header_of(self._shape).is_unclear:
+            if piece_header.header_lines(self._table) is None:
                 return (
                     f"it is unclear where the header of {name} ends. In place of "
                     "--header, say how many lines it has: --header-lines N"
@@ -164,7 +164,7 @@ class Cutter:
             while self._file.peek(1)[:1] == mark:
                 self._skip_line()
         else:
-            self._skip_lines(header_of(self._shape).lines)
+            self._skip_lines(piece_header.header_lines(self._table) or 1)
         if self._lines > 1:
             self._notes.append(
                 f"every piece begins with the first {self._lines:,} lines of {name}, "

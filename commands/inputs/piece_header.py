@@ -1,33 +1,24 @@
-"""Which lines --header repeats in every piece of a file. Pure.
+"""The table in a file that --pipepart cuts, and the lines that --header repeats. Pure.
 
-A repeated row of data would be counted many times. So a line after the first is part of
-the header only if the file's format says so, or if it is clearly a title, a comment or
-the names of the columns. Names are clear if one of them stands above figures.
+Unlike the table of --csv, this file may be anything, and may have any encoding. A
+repeated row of data would be counted many times. So a line after the first is part of
+the header only if the file's format says so, or if it is a title or clearly has names.
 """
 
 from __future__ import annotations
 
+import io
 import re
-from collections import Counter
-from typing import NamedTuple, Sequence
+from codecs import BOM_UTF8
 
-from commands.inputs.table_shape import BLANKS, FIGURE, SampleRow, TableShape
+from commands.inputs.delimited import NO_SEPARATOR, TableReading, has_names, readings_of
 
+BLANKS = " "  # as a separator: any number of them
+NAMES_ROWS = 4  # Names further down are no sign of a longer header.
 _MARKS = {  # by how a file begins: how each line of its header begins
     rb"(?:\xef\xbb\xbf)?##fileformat=VCF": b"#",
     rb"@(?:HD|SQ|RG|PG|CO)\t": b"@",  # SAM
 }
-NO_VALUE = re.compile(
-    rb"(?i)[-.?*]*|#.*[!?]|#?n[./]?[ad]\.?|\\N|[-+]?(?:nan|inf|infinity)"
-    rb"|nat|nil|null|none|unknown|missing|absent|pending|tbd|undefined"
-)
-
-
-class TableHeader(NamedTuple):
-    """What the rows of a table show about its header."""
-
-    lines: int = 1
-    is_unclear: bool = False
 
 
 def header_mark(sample: bytes) -> bytes:
@@ -35,78 +26,25 @@ def header_mark(sample: bytes) -> bytes:
     return next((mark for sign, mark in _MARKS.items() if re.match(sign, sample)), b"")
 
 
-def header_of(shape: TableShape) -> TableHeader:
-    """Return the lines up to the names of the columns, or else the first row."""
-    rows = shape.rows
-    if len(rows) < 2:
-        return TableHeader(_lines_in(rows))
-    index = _first_full_row(shape)
-    above, below = rows[:index], [row for row in rows[index:] if row.extent]
-    if above and _begin_with_names(below) and _is_preamble(above, shape):
-        has_more = _begin_with_names(below[1:])  # such as a row of units
-        return TableHeader(_lines_in(rows[: index + 1]), has_more)
-    has_title = bool(above) and (rows[0].is_comment or rows[0].extent < 2)
-    later = (below[start:] for start in range(not above, 4))
-    is_unclear = has_title or any(map(_begin_with_names, later))
-    # A title such as "Sales, 2024" may be as wide as the table, or have a gap below.
-    is_unclear |= not all(row.extent for row in above) or _is_prose(rows[0], shape)
-    return TableHeader(_lines_in(rows[:1]), is_unclear)
+def table_in(sample: bytes) -> TableReading:
+    """Return the likeliest reading of the start of a file."""
+    start = len(BOM_UTF8) if sample.startswith(BOM_UTF8) else 0
+    lines = io.StringIO(sample[start:].decode("latin-1")).readlines()
+    lines = [re.sub("\r(?!\n)", " ", line) for line in lines]  # Only LF ends a record.
+    for readings in (readings_of(lines), [TableReading(lines, BLANKS)]):
+        tables = [each for each in readings if 2 * each.even_rows > len(each.table)]
+        if tables:
+            return max(tables, key=lambda each: (not each.is_weak, each.even_rows))
+    return TableReading(lines, NO_SEPARATOR)
 
 
-def _lines_in(rows: Sequence[SampleRow]) -> int:
-    return sum(row.text.count(b"\n", 0, -1) + 1 for row in rows)
-
-
-def _first_full_row(shape: TableShape) -> int:
-    """Return the index of the first row that is as wide as the table."""
-    extents = Counter(row.extent for row in shape.rows if not row.is_comment)
-    usual = max(((n, each) for each, n in extents.items() if each > 1), default=(0, 1))
-    for index, row in enumerate(shape.rows):
-        if row.is_comment or shape.separator == BLANKS:
-            is_full = 1 < usual[1] <= row.extent <= shape.width
-        else:
-            is_full = row.extent >= usual[1]
-        if is_full and not _is_prose(row, shape):
-            return index
-    return len(shape.rows)
-
-
-def _is_prose(row: SampleRow, shape: TableShape) -> bool:
-    """Return whether a row has a blank after each separator, unlike the table."""
-
-    def is_spaced(text: bytes) -> bool:
-        return text.count(shape.separator) == text.count(shape.separator + b" ") > 0
-
-    return (
-        shape.separator in (b",", b";")
-        and is_spaced(row.text)
-        and not any(is_spaced(each.text) for each in shape.rows[-2:] if each is not row)
-    )
-
-
-def _is_preamble(rows: Sequence[SampleRow], shape: TableShape) -> bool:
-    """Return whether none of the lines above a table can be its header or its data."""
-    gap = max((index for index, row in enumerate(rows) if not row.extent), default=0)
-    return all(
-        row.is_comment
-        or _is_prose(row, shape)
-        or (shape.separator == BLANKS and row is rows[0] and row.extent > shape.width)
-        or (row.extent < 2 and (row is rows[0] or not FIGURE.fullmatch(row.cells[0])))
-        for row in rows[gap:]
-    )
-
-
-def _begin_with_names(rows: Sequence[SampleRow]) -> bool:
-    """Return whether the first of some rows clearly names the columns of the others."""
-    if len(rows) < 2 or any(map(FIGURE.fullmatch, rows[0].cells)):
-        return False
-    first = rows[0]
-    body = [row for row in rows[1:] if row.extent > 1 or first.extent == 1]  # no footer
-    body = [row for row in body if not row.is_comment]
-    for index, name in enumerate(first.cells):
-        cells = [cell for row in body for cell in row.cells[index : index + 1]]
-        values = [cell for cell in cells if not NO_VALUE.fullmatch(cell)]
-        is_word = not NO_VALUE.fullmatch(name) and not name[:1].isdigit()
-        if is_word and values and all(map(FIGURE.fullmatch, values)):
-            return True
-    return False
+def header_lines(reading: TableReading) -> int | None:
+    """Return the number of lines up to the names of the columns; None if unclear."""
+    table = reading.table
+    if len(table) < 2 and not reading.start:
+        return table[0].last_line if table else 1
+    has_later_names = any(has_names(table[n:]) for n in range(1, NAMES_ROWS))
+    has_gap = len(table) > 1 and table[1].line > table[0].last_line + 1
+    if has_names(table) if reading.start else not has_gap:
+        return None if has_later_names else table[0].last_line
+    return None

@@ -13,12 +13,15 @@ from codecs import BOM_UTF8
 from itertools import islice
 from typing import NamedTuple
 
-from commands.inputs.table_shape import BLANKS, CELL_SEPARATORS, QUOTED_TEXT, TableShape
+from commands.inputs.delimited import NO_SEPARATOR, SEPARATORS, TableReading
+from commands.inputs.piece_header import BLANKS
 
 CELL_BYTES_MAX = 8 << 20  # A quote that stays open for longer is text.
 SCAN_BYTES = 8 << 10  # at once
 PROOF_BYTES = 64 << 10  # So many regular rows are taken for no part of a cell.
 STARTS_MAX = 20  # lines that are tried as the first of those rows
+# A quote in a cell is doubled, or escaped as by MySQL.
+QUOTED_TEXT = rb'"(?:[^"]*(?:""[^"]*)*|[^"\\]*(?:\\[\s\S][^"\\]*)*)'
 _TABLE_NAME = re.compile(r"(?i)\.[cpt]sv$")
 _LOG_NAME = re.compile(r"(?i)log(?:[-.]\d+)*$")
 
@@ -33,10 +36,13 @@ class BrokenCell(NamedTuple):
 class QuotedCells:
     """Reads the rows of an open table. Each method moves the file's position."""
 
-    def __init__(self, file: io.BufferedReader, shape: TableShape) -> None:
+    def __init__(self, file: io.BufferedReader, shape: TableReading) -> None:
         self._file = file
         self._shape = shape
-        between = re.escape(shape.separator or b"".join(CELL_SEPARATORS))
+        self._has_columns = shape.separator != NO_SEPARATOR
+        between = re.escape(
+            shape.separator if self._has_columns else SEPARATORS
+        ).encode()
         closing = rb'"(?= *[%s\r\n])' % between
         self._cell = re.compile(rb"%s(?:(%s)|\\?\Z|\" *\Z)" % (QUOTED_TEXT, closing))
         before_blank = rb"\s\S" if shape.separator == BLANKS else between + rb"\n "
@@ -57,9 +63,10 @@ class QuotedCells:
             return True
         if has_header and not _LOG_NAME.search(name):
             return True
-        rows = self._shape.rows
-        regular = sum(bool(self._regular.fullmatch(row.text)) for row in rows)
-        is_separated = self._shape.separator in CELL_SEPARATORS
+        rows, lines = self._shape.rows, self._shape.lines
+        texts = ("".join(lines[row.line - 1 : row.last_line]) for row in rows)
+        regular = sum(bool(self._regular.fullmatch(t.encode("latin-1"))) for t in texts)
+        is_separated = self._shape.separator in SEPARATORS
         return is_separated and 2 * regular >= len(rows)
 
     def row_before(self, start: int, stop: int) -> int:
@@ -69,7 +76,7 @@ class QuotedCells:
             return start
         self._file.seek(begin)
         data = self._file.read(stop - begin)
-        tries = STARTS_MAX if self._shape.separator else 0  # Any text is one column.
+        tries = STARTS_MAX if self._has_columns else 0  # Any text is one column.
         for line in islice(re.finditer(b"\n", data), tries):
             rows = self._regular.match(data, line.end())
             if rows and rows.end() - rows.start() >= PROOF_BYTES:

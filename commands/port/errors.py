@@ -6,9 +6,11 @@ control port prints the message on the caller's stderr.
 
 from __future__ import annotations
 
-from typing import Callable, Sequence, TypeVar
+from contextlib import contextmanager
+from typing import Callable, Iterator, Sequence, TypeVar
 
 from commands.port.wording import quoted
+from node.text import NotText, TextError
 from records.units import parse_duration
 
 TIMED_OUT = 124  # the exit code of timeout(1)
@@ -85,3 +87,23 @@ def parse_seconds(name: str, text: str) -> float:
     """Parse an argument that is a duration."""
     remedy = "Write seconds, or 90s, 10m, 1h30m"
     return parse_argument(name, text, parse_duration, remedy)
+
+
+@contextmanager
+def reading_text(source: str, encoding: str) -> Iterator[None]:
+    """Turn the errors of reading a user's file into a UsageError that names it."""
+    try:
+        b"\0\0\0\0".decode(encoding or "utf-8", "ignore")
+    except (LookupError, ValueError):
+        raise invalid_argument(
+            "--encoding", encoding, "Write cp1252 or utf-16"
+        ) from None
+    try:
+        yield
+    except NotText as error:
+        option = "--encoding cp1252 or --encoding utf-16"
+        raise UsageError(f"{source} {error}, or add {option}") from None
+    except TextError as error:
+        raise UsageError(f"{source} {error}") from None
+    except UnicodeError:
+        raise UsageError(f"{source} is not in {encoding}. Correct --encoding") from None

@@ -58,17 +58,20 @@ async def task_format(call: Call) -> None:
 
 
 async def add_tasks_from_file(call: Call) -> None:
-    """leoronic_add_tasks_from_file FILE: add the tasks of a file, all or none.
+    """leoronic_add_tasks_from_file [--encoding NAME] FILE: add the tasks of a
+    file, all or none.
 
     Each line holds the arguments of leoronic_add_task, in shell quoting but
     without expansion. # begins a comment, and a backslash continues a line.
     Rows saved from a spreadsheet work too. FILE may be - for standard input.
+
+    --encoding NAME  the encoding of a file that is not UTF-8, such as cp1252
     """
-    if len(call.args) != 1:
-        raise call.usage_error("this takes one file")
-    (path,) = call.args
+    is_plain = len(call.args) == 1  # Then it is the file, whatever it begins with.
+    options, (path,) = ({}, call.args) if is_plain else call.parse(1, 1, "encoding=")
     source = call.caller.stdin() if path == "-" else call.caller.file(path)
-    await _add_list(call, await source.read_all(LIST_BYTES_MAX))
+    data = await source.read_all(LIST_BYTES_MAX)
+    await _add_list(call, data, options.get("encoding", ""))
 
 
 async def add_tasks_from_str(call: Call) -> None:
@@ -82,14 +85,14 @@ async def add_tasks_from_str(call: Call) -> None:
     await _add_list(call, os.fsencode(call.args[0]))
 
 
-async def _add_list(call: Call, data: bytes) -> None:
+async def _add_list(call: Call, data: bytes, encoding: str = "") -> None:
     from commands.seven_fields import task_files  # Few nodes ever need it.
 
     fields.check_line_count(data, "the list")
     batch = DraftBatch(call, "line")
 
     def drafts() -> Iterator[Draft]:
-        for number, words in task_files.read_list(data, batch.warn):
+        for number, words in task_files.read_list(data, batch.warn, encoding):
             try:
                 yield Draft(number, fields.parse_task(words))
             except UsageError as error:

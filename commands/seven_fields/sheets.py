@@ -9,7 +9,8 @@ from __future__ import annotations
 import re
 from typing import Sequence
 
-from commands.adding import delimited, fields
+from commands.adding import fields
+from commands.inputs import delimited
 from commands.port.errors import UsageError
 from commands.port.wording import quoted
 from leoronic.shared.task_options import options_of
@@ -35,7 +36,7 @@ class Header:
     """The first row of a sheet. Without a separator, rows are in shell quoting."""
 
     def __init__(self, line: str, separator: str) -> None:
-        cells = split_cells(line, separator) if separator else line.split()
+        cells = split_cells(line, separator) or [] if separator else line.split()
         self.separator = separator
         self.names = [text.plain(cell) for cell in cells]
         # What each name stands for: one of FIELDS or OPTIONS, or ''.
@@ -129,12 +130,10 @@ def read_header(line: str) -> Header | None:
     return None
 
 
-def split_cells(line: str, separator: str) -> list[str]:
-    """Split a row. Quotes count only around a whole cell, unlike in the csv module.
-
-    That module would take them out of a command such as "my program" file.
-    """
-    end = re.escape(separator)
-    cell = rf' *(?:"([^"]*(?:""[^"]*)*)" *|([^{end}]*)){end}'
-    found = re.findall(cell, line + separator)
-    return [(inner.replace('""', '"') or bare).strip() for inner, bare in found]
+def split_cells(line: str, separator: str) -> list[str] | None:
+    """Return the cells of a row, or None if its quotes are unbalanced."""
+    try:
+        rows = list(delimited.read_rows([line.rstrip(" ")], separator))
+    except text.TextError:
+        return None
+    return [cell.strip() for row in rows for cell in row.cells]

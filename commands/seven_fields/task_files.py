@@ -13,8 +13,9 @@ import re
 from itertools import islice
 from typing import Callable, Iterator, TypeVar
 
-from commands.adding import delimited, fields
-from commands.port.errors import UsageError
+from commands.adding import fields
+from commands.inputs import delimited
+from commands.port.errors import UsageError, reading_text
 from commands.seven_fields import sheets
 from commands.seven_fields.sheets import Header
 from conditions import IS_FIRST
@@ -40,12 +41,12 @@ _DOUBLED_QUOTE = re.compile(r'"[^"]*(?:""[^"]*)+"')
 _ROW = re.compile(r"""(?:"[^"]*"|[^\t;]*?)([\t;,]) *"?\d+(?:\.0+)?"? *\1""")
 
 
-def read_list(data: bytes, warn: text.Warn) -> Iterator[tuple[int, list[str]]]:
+def read_list(
+    data: bytes, warn: text.Warn, encoding: str = ""
+) -> Iterator[tuple[int, list[str]]]:
     """Yield the line number and the words of each task."""
-    try:
-        lines, _ = delimited.read_lines(text.decode(data, warn))
-    except text.TextError as error:
-        raise UsageError(f"the list of tasks {error}") from None
+    with reading_text("the list of tasks", encoding):
+        lines, _ = delimited.read_lines(data, encoding)
     start = _first_task_line(lines, warn)
     header = sheets.read_header(lines[start - 1]) if start else None
     if len(lines) > fields.TASKS_MAX:  # Counting is far quicker than parsing.
@@ -196,6 +197,9 @@ def _words_of(
         cells = cells or _cells_of(line, header)
         if cells and (not is_task or len(cells) >= FIELDS_MIN):
             return cells, True
+        separator = "" if is_task else _separator_of(line, header)
+        if separator and sheets.split_cells(line, separator) is None:
+            raise UsageError(f"a quote is unbalanced; {delimited.QUOTING}")
     if words is None:
         raise UsageError("a quote is not closed, or a backslash ends the line")
     return words, False
@@ -236,7 +240,7 @@ def _cells_of(line: str, header: Header | None) -> list[str] | None:
     if not separator:
         return None
     cells = sheets.split_cells(line, separator)
-    if header:
+    if header or cells is None:
         return cells
     while len(cells) > FIELDS_MIN and not cells[-1]:
         cells.pop()

@@ -19,10 +19,10 @@ from __future__ import annotations
 import re
 from typing import Iterator, Sequence
 
-from commands.adding.delimited import nearest
 from commands.bash import known_programs, syntax
 from commands.bash.placeholders import Fields, RowKind
 from commands.bash.words import literal
+from commands.inputs.delimited import nearest
 from commands.port.errors import UsageError
 from commands.port.wording import counted, listed, quoted
 from records.compat import NamedTuple

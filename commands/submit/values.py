@@ -25,7 +25,7 @@ from commands.bash.placeholders import (
 from commands.port import other_tools, remote_work
 from commands.port.call import Call
 from commands.port.caller import CallerUnable
-from commands.port.errors import UsageError, invalid_argument
+from commands.port.errors import UsageError, invalid_argument, reading_text
 from commands.port.wording import counted, quoted
 from commands.submit.braces import KEYED, check_keys, unusual_names
 from node import text
@@ -344,28 +344,13 @@ def first_existing(
 
 
 async def _decode(
-    call: Call, source: str, data: bytes, encoding: str, read: Callable[[bytes], T]
+    call: Call, source: str, data: bytes, encoding: str, read: Callable[[bytes, str], T]
 ) -> tuple[T, str]:
     """Run a reader in a thread; return its result and the digest of its input."""
     check_line_count(data, source)
-    try:
-        result = await call.in_thread(lambda: read(_as_utf8(data, encoding)))
-    except text.TextError as error:
-        raise UsageError(f"{source} {error}") from None
+    with reading_text(source, encoding):
+        result = await call.in_thread(read, data, encoding)
     return result, sha256(data).hexdigest()
-
-
-def _as_utf8(data: bytes, encoding: str) -> bytes:
-    try:
-        return data.decode(encoding).encode() if encoding else data
-    except LookupError:
-        raise invalid_argument(
-            "--encoding", encoding, "Write cp1252 or utf-16"
-        ) from None
-    except UnicodeError:
-        raise text.TextError(
-            f"is not in {quoted(encoding)}. Correct --encoding"
-        ) from None
 
 
 async def _from_lists(call: Call, options: Options, words: Row, rest: Row) -> Values:
@@ -453,7 +438,7 @@ def _separator(options: Options) -> str:
     if "--separator" not in options:
         return ""
     word = options.get("--separator")
-    from commands.submit.csv_table import SEPARATOR_NAMES
+    from commands.inputs.delimited import SEPARATOR_NAMES
 
     by_name = {name: each for each, name in SEPARATOR_NAMES.items()}
     separator = {"\\t": "\t", **by_name}.get(word.lower(), word)

@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Collection
 
 from node.disk import sync
+from node.kernel.mounts import write_out
 
 SYNC_EACH_MAX = 32  # for more paths, one sync of the whole file system is quicker
 
@@ -27,16 +28,13 @@ def sync_all(paths: Collection[str]) -> None:
 
 
 def _sync_file_systems(paths: Collection[str]) -> bool:
-    """Sync the file systems that hold these paths; Python has no call for that."""
-    import subprocess
-
-    quiet = subprocess.DEVNULL
     try:
         folders = set(map(_nearest_open_folder, paths))
-        command = ["sync", "-f", *{os.stat(f).st_dev: f for f in folders}.values()]
-        return subprocess.call(command, stdin=quiet, stdout=quiet, stderr=quiet) == 0
-    except OSError:
+        for folder in {os.stat(each).st_dev: each for each in folders}.values():
+            write_out(folder)
+    except (ImportError, OSError):  # Python may lack ctypes.
         return False
+    return True
 
 
 def _nearest_open_folder(path: str) -> str:

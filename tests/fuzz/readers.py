@@ -415,7 +415,7 @@ def csv_table(dice):
     """The table of a map."""
     keys = dice.sample(["1", "3", "cores", "2023"], dice.randint(0, 2))
     wanted = TableSpec(keys, "", dice.choice([None, None, True, False]))
-    read = read_table(mangled(SHEET, dice, CELLS), wanted, len)
+    read = read_table(mangled(SHEET, dice, CELLS), "", wanted, len)
     assert all(len(row) == len(read.columns) for row in read.rows)
 
 
@@ -433,7 +433,7 @@ CALLS = (
     *((b"get_output", b"--stderr", b"1-aaaaaaaa"), (b"why", b"1-"), (b"nodes",)),
     *((b"wait", b"--timeout", b"1s", b"1-aaaaaaaa"), (b"del_task", b"1-", b"x")),
     *((b"add_tag", b"gpu", b"big"), (b"drain", b"old1"), (b"retry", b"1-")),
-    *((b"clean", b"1-"), (b"doctor",), (b"top",), (b"add_tasks", LINES)),
+    *((b"clean", b"1-"), (b"doctor",), (b"top",), (b"add_tasks_from_str", LINES)),
     (b"map", b"-c", b"1", b"--name", b"x", b"sort {} > {.}", b"--", b"a", b"b"),
     (b"add", b"--after", b"1-", b"--results", b"*.png", b"--on", b"gpu", b"ls", b"a"),
 )

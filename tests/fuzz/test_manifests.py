@@ -16,8 +16,8 @@ import pytest
 from node.contents.filesystem import remove_tree
 from node.contents.manifest import MAGIC, TRAILER_BYTES, BadManifest
 from node.delivery.staging import ContentUnavailable
+from node.legacy.loading import load_manifest
 from node.workspace.layout import Layout
-from node.workspace.loading import load_manifest
 from tests.fuzz.inputs import INPUTS, NUMBERS
 from tests.fuzz.mutations import changed, mangled
 from tests.support.fakes.round_trips import Ended, RoundTrips, write

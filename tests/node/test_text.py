@@ -10,28 +10,21 @@ from commands.seven_fields import task_files
 from node import text
 
 LINES = ["plain", "café crème", "a;b,c\td"]
-ENCODINGS = "utf-8 utf-8-sig utf-16 utf-16-le utf-16-be utf-32 utf-32-le utf-32-be"
+ENCODINGS = "utf-8 utf-8-sig utf-16 utf-16-be utf-32 cp1252"
 
 
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 @pytest.mark.parametrize("encoding", ENCODINGS.split())
 def test_every_encoding_and_line_ending_yields_the_same_lines(encoding, end):
     for last in (end, ""):
-        data, warnings = (end.join(LINES) + last).encode(encoding), []
-        assert text.split_lines(text.decode(data, warnings.append)) == LINES
-        assert end == "\r" or text.read_values(data) == LINES
-        assert warnings == []
+        data = (end.join(LINES) + last).encode(encoding)
+        option = "" if encoding.startswith("utf-8") else encoding
+        assert text.split_lines(text.decode(data, option)) == LINES
+        assert end == "\r" or text.read_values(data, option) == LINES
 
 
-def test_windows_1252_is_read_with_a_warning_even_beside_utf_8():
-    warnings = []
-    data = "é\n".encode() + "“é” €".encode("cp1252")
-    assert text.decode(data, warnings.append) == "é\n“é” €"
-    assert len(warnings) == 1 and "line 2" in warnings[0]
-
-
-def test_repeated_byte_order_marks_and_the_dos_end_mark_are_dropped():
-    data = codecs.BOM_UTF8 + b"a\r\n" + codecs.BOM_UTF8 + b"b\r\n\x1a"
+def test_repeated_byte_order_marks_are_dropped():
+    data = codecs.BOM_UTF8 + b"a\r\n" + codecs.BOM_UTF8 + b"b\r\n"
     assert text.read_values(data) == ["a", "b"]
 
 
@@ -40,17 +33,19 @@ def test_a_carriage_return_inside_a_line_is_kept():
 
 
 @pytest.mark.parametrize(
-    "data, cause",
+    "data, line",
     [
-        (b"PK\x03\x04\x14\0\0\0", "spreadsheet"),
-        (b"{\\rtf1\\ansi a}", "RTF"),
-        (b"one line\0and another\n", "NUL"),
-        ("abc".encode("utf-16")[:-1], "damaged UTF-16"),
+        (b"PK\x03\x04\x14\0\0\0", 1),
+        (b"one line\nand\0another\n", 2),
+        ("é\r\n".encode() + "é\r\n".encode("cp1252"), 2),
+        *(("a\nb\n".encode(name), 1) for name in ("utf-16", "utf-16-le", "utf-16-be")),
+        ("ab".encode("utf-16"), 1),
     ],
 )
-def test_other_formats_are_refused_by_name(data, cause):
-    with pytest.raises(text.TextError, match=cause):
-        text.decode(data)
+@pytest.mark.parametrize("read", [text.decode, text.read_values])
+def test_no_other_encoding_is_guessed(read, data, line):
+    with pytest.raises(text.NotText, match=f"not UTF-8 text in line {line}"):
+        read(data)
 
 
 def test_values_may_end_with_nul():
@@ -88,8 +83,6 @@ def test_values_keep_their_bytes_unless_every_line_ends_in_crlf(data, values):
         (b"a\r\nb\r\nc\n", "another end in line 3"),
         (b"a\r\nb\r\nc\nd\n", "another end in line 3"),
         (b"a\r\r\nb\r\r\n", "another end in line 1"),
-        (b"a\r\ncaf\xe9\r\n", "not UTF-8 in line 2.*--encoding"),
-        (b"%PDF-1.4\n", "PDF"),
     ],
 )
 def test_an_unclear_list_is_refused_with_the_cause(data, cause):

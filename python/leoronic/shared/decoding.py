@@ -1,93 +1,29 @@
-"""Turns the bytes of a text file into lines, whatever its encoding and line ends. Pure.
-
-Clean UTF-8 keeps its meaning. A guess is reported through `warn`, and unreadable input
-raises `TextError` with the cause and the fix.
-"""
+"""Turning the bytes of a user's file into lines of text. Pure. Nothing is guessed."""
 
 from __future__ import annotations
-
-import codecs
-import re
-from typing import Callable
-
-Warn = Callable[[str], object]
-
-# UTF-32 comes first, because its little-endian mark starts with UTF-16's.
-BYTE_ORDER_MARKS = (
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
-UNMARKED_ENCODINGS = ("utf-32-le", "utf-32-be", "utf-16-le", "utf-16-be")
-SAMPLE_BYTES = 65536  # enough to recognize an encoding
-FORMATS = {
-    b"PK\x03\x04": "a spreadsheet, document or zip archive",
-    b"\xd0\xcf\x11\xe0": "an Excel or Word file",
-    b"\x1f\x8b": "compressed with gzip",
-    b"%PDF-": "a PDF file",
-    b"{\\rtf1": "rich text (RTF)",
-}
-DOS_END_OF_FILE = "\x1a"
 
 
 class TextError(ValueError):
     """The input cannot be read. The message continues a sentence about the input."""
 
 
-def ignore_warning(message: str) -> None:
-    pass
+class NotText(TextError):
+    """The input is not in the encoding in which it was read."""
 
 
-def decode(data: bytes, warn: Warn = ignore_warning) -> str:
-    """Decode UTF-8, UTF-16, UTF-32 or, failing those, Windows-1252."""
-    encoding = wide_encoding(data)
-    if encoding:
-        try:
-            return without_marks(data.decode(encoding))
-        except UnicodeDecodeError:
-            name = encoding[:6].upper()
-            raise TextError(f"is damaged {name} text; save it as UTF-8") from None
-    for magic, description in FORMATS.items():
-        if data.startswith(magic):
-            raise TextError(f"is {description}; save it as plain text or CSV")
-    if b"\0" in data:
-        raise TextError("contains NUL bytes, so it is not text; save it as UTF-8")
+def decode(data: bytes, encoding: str = "") -> str:
+    """Decode UTF-8, or a named encoding. Raises NotText, or LookupError for a name."""
     try:
-        return without_marks(data.decode("utf-8"))
+        text = data.decode(encoding or "utf-8")
+        valid = text.partition("\0")[0]
     except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        warn(f"line {line} is not UTF-8; it was read as Windows-1252 (Latin-1)")
-    # Only the offending bytes are reinterpreted: a file may have been edited with both.
-    text = data.decode("utf-8", "surrogateescape")
-    legacy = bytes(range(0x80, 0x100)).decode("cp1252", "surrogateescape")
-    return without_marks(text.translate(dict(enumerate(legacy, 0xDC80))))
-
-
-def wide_encoding(data: bytes) -> str:
-    """Name the UTF-16 or UTF-32 variant that the data is in, or return ''."""
-    for mark, encoding in BYTE_ORDER_MARKS:
-        if data.startswith(mark):
-            return encoding
-    sample = data[:SAMPLE_BYTES]
-    if b"\0" not in sample:
-        return ""
-    # Without a mark, the right variant is the one that yields the most ASCII.
-    best = ""
-    best_share = 0.5
-    for encoding in UNMARKED_ENCODINGS:
-        text = sample.decode(encoding, "replace")
-        share = len(re.findall("[\t\n\r -~]", text)) / len(text)
-        is_whole = len(data) % len(" ".encode(encoding)) == 0
-        if is_whole and "\0" not in text and share > best_share:
-            best = encoding
-            best_share = share
-    return best
-
-
-def without_marks(text: str) -> str:
-    # `cat a.txt b.txt` leaves a byte order mark at the start of a later line.
-    return text.lstrip("\ufeff").replace("\n\ufeff", "\n").rstrip(DOS_END_OF_FILE)
+        text, valid = "", data[: error.start].decode(encoding or "utf-8", "replace")
+    else:
+        if valid == text:  # `cat a b` leaves a byte order mark at a later line's start.
+            return text.lstrip("\ufeff").replace("\n\ufeff", "\n")
+    line = valid.count("\n") + 1
+    name = encoding or "UTF-8"
+    raise NotText(f"is not {name} text in line {line}. Save it as plain text in UTF-8")
 
 
 def split_lines(text: str) -> list[str]:

@@ -141,7 +141,7 @@ def test_the_new_cookie_cannot_be_read_on_the_wire():
     assert bob.feed(b"".join(frames)) == [("COOKIE", fields)] * 2
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-8"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-8"])
 def test_a_cookie_that_an_editor_saved_is_the_same_cookie(tmp_path, encoding):
     content = (SECRET.decode() + " \r\n\r\n").encode(encoding)
     cookie.write_private(str(tmp_path / "cookie"), content)

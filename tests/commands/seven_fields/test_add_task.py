@@ -13,6 +13,7 @@ from commands.adding import fields
 from commands.seven_fields import task_files
 from node.workspace.copy_names import renames
 from records.needs import Needs
+from tests.support.clusters.nodes import Member
 from tests.support.fakes.offline_comrade import OfflineComrade, task
 from tests.support.helpers import cpu_s
 
@@ -124,7 +125,9 @@ def test_an_id_may_be_reused_for_the_same_task_but_not_for_another(comrade):
     assert comrade.add(ID="mine") == comrade.add(ID="mine") == "mine"
     assert "mine" in refused(comrade, "add_task", *task(CORES="2", ID="mine"))
     twice = line("a", "x") + line("a", "x") + line("b", "x")
-    assert refused(comrade, "add_tasks", twice).startswith("line 3: the ID x belongs")
+    assert refused(comrade, "add_tasks_from_str", twice).startswith(
+        "line 3: the ID x belongs"
+    )
     comrade.end("mine", 3, cause="oh")
     answer = comrade.ask("add_task", *task(ID="mine"))
     again = "To repeat it: leoronic_retry mine"
@@ -149,19 +152,21 @@ def test_an_id_is_free_for_any_task_after_clean(comrade):
 def test_conditions_name_tasks_by_prefixes_and_earlier_lines(comrade):
     first = comrade.add()
     text = line("a", "x") + line("b", "", "queue:done x; queue:after 1-")
-    assert comrade.ask("add_tasks", text).code == 0
+    assert comrade.ask("add_tasks_from_str", text).code == 0
     shown = comrade.ask("get_queue", "--json").out.decode()
     assert f'["queue:done x", "queue:after {first}"]' in shown
     early = line("b", "", "queue:done y") + line("a", "y")
-    assert refused(comrade, "add_tasks", early).startswith("line 1: CONDITIONS")
+    assert refused(comrade, "add_tasks_from_str", early).startswith(
+        "line 1: CONDITIONS"
+    )
 
 
 def test_files_are_read_once_from_the_callers_directory(comrade):
     here = write(comrade, "a.csv")
     text = '1K 1 1K true "" a.csv "cat a.csv"\n' * 3
-    assert comrade.ask("add_tasks", text, **here).code == 0
+    assert comrade.ask("add_tasks_from_str", text, **here).code == 0
     assert [r.needs.files[0].name for r in comrade.records()] == ["a.csv"] * 3
-    assert "no longer exists" in refused(comrade, "add_tasks", text, cwd="")
+    assert "no longer exists" in refused(comrade, "add_tasks_from_str", text, cwd="")
 
 
 def test_a_full_disk_refuses_the_add(comrade, monkeypatch):
@@ -174,7 +179,7 @@ def test_nothing_is_copied_for_a_list_that_is_refused(comrade):
     here = write(comrade, "a")
     good = '1K 1 1K true "" a "cat a"\n'
     message = refused(
-        comrade, "add_tasks", good + good.replace(" a ", " 'a;b' "), **here
+        comrade, "add_tasks_from_str", good + good.replace(" a ", " 'a;b' "), **here
     )
     assert message.startswith("line 2: FILES cannot include b: No such file")
     many = ";".join(["a", *(f"f{n}" for n in range(10_000))])
@@ -224,9 +229,9 @@ def test_a_list_adds_the_same_tasks_as_its_lines_one_by_one():
         lines.append(rng.choice([" ", "\t "]).join(words))
     together, alone = OfflineComrade(), OfflineComrade()
     text = "# c\n\n\t\r\n" + "\n".join(lines)
-    assert len(together.ask("add_tasks", text).lines) == len(lines)
+    assert len(together.ask("add_tasks_from_str", text).lines) == len(lines)
     for one in lines:
-        assert alone.ask("add_tasks", one).code == 0
+        assert alone.ask("add_tasks_from_str", one).code == 0
     found = [
         [(r.command, r.needs, r.name) for r in d.records()] for d in (together, alone)
     ]
@@ -235,7 +240,7 @@ def test_a_list_adds_the_same_tasks_as_its_lines_one_by_one():
 
 def test_one_wrong_line_of_many_adds_nothing_and_is_named(comrade):
     text = line() * 9999 + '1K 1 1K true "" "" "echo what\n'
-    message = refused(comrade, "add_tasks", text)
+    message = refused(comrade, "add_tasks_from_str", text)
     assert message.startswith("line 10000: a quote is not closed")
 
 
@@ -243,8 +248,6 @@ CLEAN = '2G 1 1K true "" "" "echo a b" one\n1K 1 1K false "queue:done one" "" da
 ROWS = "2G|1|1K|true|||echo a b|one\n1K|1|1K|false|queue:done one||date|\n"
 HEADER = "Memory|Cores|Storage|Concurrency|Conditions|Files|Commands|ID\n"
 SAVED = {
-    "UTF-16": CLEAN.replace("\n", "\r\n").encode("utf-16"),
-    "UTF-16 without a mark": CLEAN.encode("utf-16-le"),
     "UTF-8 with a mark": CLEAN.encode("utf-8-sig"),
     "CR alone": ("# tasks\n" + CLEAN).replace("\n", "\r").encode(),
     "a header": (HEADER.replace("|", " ").upper() + CLEAN).encode(),
@@ -262,7 +265,7 @@ SAVED = {
     .replace("2G", "2GiB")
     .replace("1K", "1kb")
     .encode(),
-    "curly quotes": re.sub('"(.*?)"', "\u201c\\1\u201d", CLEAN).encode("cp1252"),
+    "curly quotes": re.sub('"(.*?)"', "\u201c\\1\u201d", CLEAN).encode(),
     "no-break spaces": CLEAN.replace("K ", "K\u00a0").encode(),
 }
 
@@ -278,14 +281,29 @@ def test_a_task_file_means_the_same_however_it_was_saved(form):
 
 def test_a_spreadsheet_without_commands_is_refused(comrade):
     text = (HEADER.replace("Commands|", "") + "1K|1|1K|true|||id\n").replace("|", ",")
-    assert "no column named COMMANDS" in refused(comrade, "add_tasks", text)
+    assert "no column named COMMANDS" in refused(comrade, "add_tasks_from_str", text)
 
 
 def test_typography_inside_quotes_is_kept_and_named(comrade):
-    answer = comrade.ask("add_tasks", line("echo l\u2019\u00e9t\u00e9"))
+    answer = comrade.ask("add_tasks_from_str", line("echo l\u2019\u00e9t\u00e9"))
     assert comrade.records()[0].command == "echo l\u2019\u00e9t\u00e9"
     assert "line 1 has a curly quote (U+2019)" in answer.err[0]
-    assert tasks_of(line("echo \u00e9").encode("latin-1"))[0].command == "echo \u00e9"
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("encoding", ["cp1252", "utf-16"])
+def test_a_task_file_in_another_encoding_needs_the_option_that_is_advised(encoding):
+    with Member() as node:
+        (node.directory / "list").write_bytes(line("echo \u00e9").encode(encoding))
+        code, _, err = node.ask("add_tasks_from_file", "list")
+        assert (code, node.rows()) == (
+            2,
+            [],
+        ) and b"--encoding " + encoding.encode() in err
+        assert node.ask("add_tasks_from_file", "--encoding", "hex", "list")[0] == 2
+        task = node.call("leoronic_add_tasks_from_file", "--encoding", encoding, "list")
+        assert node.wait(task.strip()) == 0
+        assert node.output(task.strip()) == "\u00e9\n".encode()
 
 
 def test_words_are_split_as_a_shell_would():
@@ -300,7 +318,9 @@ def test_words_are_split_as_a_shell_would():
 
 
 def test_a_line_past_the_limit_is_refused_and_not_cut(comrade):
-    message = refused(comrade, "add_tasks", line() + line()[:-1] + " " * 10**6 + "id")
+    message = refused(
+        comrade, "add_tasks_from_str", line() + line()[:-1] + " " * 10**6 + "id"
+    )
     assert message == "line 2 is too long: the limit is 1,000,000 characters"
 
 
@@ -313,7 +333,7 @@ SLOW_PIECES = ["\\x", "a ", '"', "\\\n", "\t", ",", "\u201c"]
 def test_the_time_for_a_line_grows_no_faster_than_its_length(piece):
     def cost(count):
         text = "1K 1 1K true '' '' " + piece * count
-        return cpu_s(lambda: OfflineComrade().ask("add_tasks", text))
+        return cpu_s(lambda: OfflineComrade().ask("add_tasks_from_str", text))
 
     assert cost(30_000) < 30 * cost(3000)
 

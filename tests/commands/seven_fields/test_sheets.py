@@ -14,7 +14,9 @@ def add(request):
 
     def add(*lines):
         comrade = OfflineComrade()
-        answer = comrade.ask("add_tasks", "\n".join(lines).replace("|", request.param))
+        answer = comrade.ask(
+            "add_tasks_from_str", "\n".join(lines).replace("|", request.param)
+        )
         return answer.code, "\n".join(answer.err), comrade.records()
 
     return add
@@ -44,7 +46,8 @@ def test_an_eighth_column_is_an_id_only_if_the_header_says_so(add, row):
 def test_a_header_with_blanks_between_its_names_may_have_options_too():
     comrade = OfflineComrade()
     comrade.ask(
-        "add_tasks", FIELDS.replace("|", " ") + " timeout\n0 1 0 true '' '' ls 9"
+        "add_tasks_from_str",
+        FIELDS.replace("|", " ") + " timeout\n0 1 0 true '' '' ls 9",
     )
     assert [(task.name, task.needs.timeout) for task in comrade.records()] == [("", 9)]
 
@@ -94,7 +97,7 @@ def test_a_cell_that_the_spreadsheet_could_not_compute_is_refused(add, value):
 @pytest.mark.parametrize("separator", ",;\t")
 def test_an_error_value_is_refused_without_a_header_too(separator):
     rows = f"{ROW.replace('1K', '#N/A')}\n{ROW}".replace("|", separator)
-    answer = OfflineComrade().ask("add_tasks", rows)
+    answer = OfflineComrade().ask("add_tasks_from_str", rows)
     assert answer.code == 2 and "line 1: MEMORY is the error value" in answer.err[0]
 
 
@@ -123,7 +126,8 @@ def test_a_repeated_header_is_skipped(add):
     "row, command",
     [
         ('"1K"|"1"|"0"|"true"|""|""|"echo ""a  b"""', 'echo "a  b"'),
-        ('1K|1|0|true|||"my program" a', '"my program" a'),
+        ('1K|1|0|true|||"""my program"" a"', '"my program" a'),
+        ('1K|1|0|true|||echo "a  b"', 'echo "a  b"'),
         ('1K| 1| 0| true| | | "echo a" ', "echo a"),
     ],
 )
@@ -131,11 +135,16 @@ def test_a_command_keeps_its_own_quotes(add, row, command):
     assert [task.command for task in add(FIELDS, row)[2]] == [command]
 
 
+def test_a_command_that_begins_with_a_quote_is_refused_unless_it_is_enclosed(add):
+    code, messages, tasks = add(FIELDS, '1K|1|0|true|||"my program" a')
+    assert (code, tasks) == (2, []) and "line 2: a quote is unbalanced" in messages
+
+
 def test_the_second_word_of_a_command_between_tabs_is_not_an_id():
     comrade = OfflineComrade()
     (comrade.directory / "a").write_text("")
     row = "1K\t1\t0\ttrue\tqueue:is_first\ta\techo hello"
     quoted = "1K\t1\t0\ttrue\t''\t''\tdate today"
-    comrade.ask("add_tasks", f"{row}\n{quoted}", cwd=str(comrade.directory))
+    comrade.ask("add_tasks_from_str", f"{row}\n{quoted}", cwd=str(comrade.directory))
     found = [(task.command, task.name) for task in comrade.records()]
     assert found == [("echo hello", ""), ("date", "today")]

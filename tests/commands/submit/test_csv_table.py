@@ -8,9 +8,10 @@ import re
 import pytest
 
 from commands.bash.placeholders import Fields
+from commands.inputs.delimited import NO_SEPARATOR
 from commands.port.errors import UsageError
 from commands.submit.braces import check_keys
-from commands.submit.csv_table import NO_SEPARATOR, TableSpec, read_table
+from commands.submit.csv_table import TableSpec, read_table
 from node.text import TextError
 from tests.support.clusters.distant_worker import distant_cluster
 
@@ -18,7 +19,7 @@ from tests.support.clusters.distant_worker import distant_cluster
 def read(saved, keys="", encoding="utf-8", **options):
     """Return the rows as "a/b c/d", and the warnings."""
     warnings, wanted = [], TableSpec(keys.split(), **options)
-    table = read_table(saved.encode(encoding), wanted, warnings.append)
+    table = read_table(saved.encode(encoding), encoding, wanted, warnings.append)
     if table.doubt:
         raise TextError(table.doubt)
     return " ".join("/".join(row) for row in table.rows), warnings
@@ -134,14 +135,14 @@ def test_a_short_header_is_not_taken_for_a_title():
 
 
 def test_rows_that_only_their_header_keeps_whole_need_an_option():
-    with pytest.raises(TextError, match="add --separator none"):
+    with pytest.raises(TextError, match="or --separator none"):
         read("name\nann,30\nbob,25\n", "name")
     assert read("name\nann,30\n", "name", separator=NO_SEPARATOR) == ("ann,30", [])
 
 
 def test_a_table_of_one_column_may_mix_its_line_ends():
     assert read("name\rann\nbob\rcy\n", "name") == ("ann bob cy", [])
-    with pytest.raises(TextError, match="add --separator none"):
+    with pytest.raises(TextError, match="or --separator none"):
         read("name\nann,30\rbob,25\rcy,7\n", "name")
 
 
@@ -157,7 +158,7 @@ def test_random_spreadsheets_are_read_correctly_or_refused():
         csv.writer(saved, delimiter=rng.choice(",;\t")).writerows(header + rows)
         wanted = TableSpec(["a"]) if has_header else TableSpec([str(width)], "", False)
         try:
-            table = read_table(saved.getvalue().encode(), wanted, len)
+            table = read_table(saved.getvalue().encode(), "", wanted, len)
         except TextError:
             assert not has_header, seed
         else:
@@ -167,7 +168,7 @@ def test_random_spreadsheets_are_read_correctly_or_refused():
 
 
 def names_in(saved, keys, **options):
-    return read_table(saved.encode(), TableSpec(keys.split(), **options), len).names
+    return read_table(saved.encode(), "", TableSpec(keys.split(), **options), len).names
 
 
 def test_columns_are_found_regardless_of_case_but_exact_names_win():
@@ -296,7 +297,7 @@ def shell(tmp_path_factory):
         (r"x\na;b\nc\n", "echo {x}", "a;b c"),
         (r"No.;size, kg;x\n1;2;3\n", "'echo {No.} {size, kg} {x}'", "1 2 3"),
         (r"x\n1\n", """'echo {x} \\{y\\} "{""y}"'""", "1 {y} {y}"),
-        (r"x\n1\n", "--s t --se t --h . echo {x}", "1"),
+        (r"x\n1\n", "--send t --home . echo {x}", "1"),
     ],
 )
 def test_a_map_runs_the_rows_of_its_table(shell, table, words, printed):

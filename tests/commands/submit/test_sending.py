@@ -321,7 +321,10 @@ def test_a_retry_can_use_the_stored_files(user):
         ("printf 'a\\nb\\0c\\0' | leoronic_map -0 'printf %q, {}'", "$'a\\nb',c,"),
         ("printf 'a\\0b\\0' | leoronic_map echo", "a b"),
         ("printf 'a\\nb\\r\\n' | leoronic_map 'printf %q, {}'", "a,$'b\\r',"),
-        ("printf 'a\\r\\n\\r\\nb' | iconv -t UTF-16 | leoronic_map echo", "a b"),
+        (
+            "printf 'a\\r\\nb' | iconv -t UTF-16 | leoronic_map --encoding utf-16 echo",
+            "a b",
+        ),
         ("printf 'x,y\\n1,\"2,3\"\\n' | leoronic_map --csv - echo {y} {1}", "2,3 1"),
         ("leoronic_map --csv <(printf '1\\t2\\n3\\t4\\n') echo {2}", "2 4"),
         ("leoronic_map --csv <(printf 'x\\n1\\n') \"echo {x} | awk '{print}'\"", "1"),

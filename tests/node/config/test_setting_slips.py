@@ -66,7 +66,7 @@ def test_ordinary_tags_and_paths_pass_and_an_unexpanded_path_is_reported():
 @pytest.mark.parametrize(
     "line, encoding",
     [("export LEORONIC_PORT=7200", "utf-8"), ("LEORONIC_PORT: 7200", "utf-8")]
-    + [("LEORONIC_PORT=7200", name) for name in ("utf-8-sig", "utf-16")],
+    + [("LEORONIC_PORT=7200", "utf-8-sig")],
 )
 def test_a_line_of_the_settings_file_that_systemd_skipped_is_named(
     line, encoding, tmp_path

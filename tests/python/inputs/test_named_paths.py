@@ -73,9 +73,7 @@ def seen_by_both(top):
     return entries
 
 
-@pytest.mark.parametrize(
-    "encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32"]
-)
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
 def test_hidden_private_large_and_ignored_files_are_left_out(
     tmp_path, encoding, newline
@@ -101,16 +99,10 @@ def test_both_apply_the_ignore_rules_alike(top, rules):
     assert seen_by_both(top).isdisjoint(["t/", "lost+found/", "1048577"])
 
 
-def test_both_read_ignore_rules_in_windows_1252(top):
-    make(top, "donn\u00e9es/x y")
-    (top / ".leoronicignore").write_bytes("donn\u00e9es/\r\n".encode("cp1252"))
-    assert seen_by_both(top) == {"y"}
-
-
 @pytest.mark.parametrize("look", [chosen, seen_by_a_command])
 def test_both_refuse_ignore_rules_that_are_not_text(top, look):
-    (top / ".leoronicignore").write_bytes(b"PK\x03\x04")
-    with pytest.raises(OSError, match="save it as plain text.*leoronicignore"):
+    (top / ".leoronicignore").write_bytes("donn\u00e9es/\r\n".encode("cp1252"))
+    with pytest.raises(OSError, match="Save it as plain text in UTF-8.*leoronicignore"):
         look(top)
 
 
