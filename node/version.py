@@ -2,4 +2,4 @@
 
 VERSION = "2.0"  # of the program; the first two releases both call themselves 1.0
 PROTOCOL = 15  # of frames, streams and records; nodes that differ refuse each other
-FORMAT = 8  # of the state directory and its records; see migrations.py
+FORMAT = 8  # of the state directory and its records; see legacy/chain.py

@@ -34,7 +34,6 @@ from records.features import parse_features
 from records.keys import LABEL, split_key
 from records.noted_disks import Disks, parse_disks
 from records.submitter import (
-    CATALOG_NAME,
     DIRECTORY_NAME,
     GIVEN_NAME,
     IF_ASKED,
@@ -55,7 +54,7 @@ from records.tickets import TICKET
 
 # The names of the inputs that describe the caller's machine. They do not become files
 # in the task's directory.
-PROFILE_NAMES = (CATALOG_NAME, VARIABLES_NAME, DIRECTORY_NAME)
+PROFILE_NAMES = (VARIABLES_NAME, DIRECTORY_NAME)
 MANIFEST_NAME = "(inputs)"  # stands in `Needs.files` where a file's name would
 _JOB_FILES = MANIFEST_NAME, NEARBY_NAME, *PROFILE_NAMES  # Many tasks have the same.
 _SHOWN_KINDS = {GIVEN_NAME: "variables", NEARBY_NAME: "files"}
@@ -145,8 +144,7 @@ class Needs(NamedTuple):
     # For a task with a private directory: patterns for the results that go home, joined
     # by ';'. None: the task runs in its node's working directory.
     results: str | None = None
-    # None, while `results` is set: a task of format 2, whose `files` are tar archives.
-    workspace: Workspace | None = None
+    workspace: Workspace | None = None  # if `results` is set
     # An exit code by which the command says that it failed on a healthy node; 0: none.
     own_failure: int = 0
     # None: the task has its node's programs and variables, whatever they are.
@@ -378,17 +376,9 @@ def _link(value: object) -> tuple[str, str]:
 @lru_cache(maxsize=NEEDS_CACHED)
 def _decode_submitter(text: object) -> Submitter:
     values: dict[str, object] = dict(zip(SUBMITTER, _UNSTORED))
-    for name, each in _in_format_8(mapping(json.loads(string(text)))).items():
+    for name, each in mapping(json.loads(string(text))).items():
         values[name] = SUBMITTER[name](each)
     return Submitter._make(values.values())
-
-
-def _in_format_8(stored: Mapping[str, object]) -> Mapping[str, object]:
-    """Convert the fields of a submitter that an earlier format has written."""
-    fields = {name: stored[name] for name in stored if name not in ("mount", "sudo")}
-    if "server" in fields:
-        fields["only"] = "it uses " + string(fields.pop("server"))
-    return fields
 
 
 @lru_cache(maxsize=NEEDS_CACHED)
@@ -455,8 +445,7 @@ def decode_needs(text: object) -> Needs:
     values = _USUAL_NEEDS.copy()
     values["by"], rest = _submitters.split(string(text))
     for name, value in mapping(json.loads(rest)).items():
-        if name != "to":  # Format 7 lists the paths outside that a task may write.
-            values[name] = _NEEDS_IN_ORDER[name](value)
+        values[name] = _NEEDS_IN_ORDER[name](value)
     return Needs._make(values.values())
 
 

@@ -168,14 +168,11 @@ class Detail(TypedDict, total=False):
     traced: Content  # the trace that was made after this run
     generation: int  # of that trace: 1 for the job's first
     waited: float  # seconds of `took` in which it waited for the caller's files
-    cold: bool  # only in runs of format 4; later formats have `waited` instead
     untraced: bool  # its view has served data files that are not in the job's trace
     covered: bool  # the trace of its grant has all that its view has served
     whole: tuple[str, ...]  # digests of inputs that it read in parts, but almost fully
-    build: str  # only in runs of formats up to 7; nothing reads it
-    nospace: bool  # only in runs of formats up to 7: a disk may have been full
+    nospace: bool  # a disk may have been full; today such a run is void instead
     connected: bool  # it has connected to a server, so it is not repeated
-    wrote: str  # only in runs of format 7; nothing reads it
     # The remaining fields are described in Evidence, and are read through it.
     lack: str
     void: str

@@ -43,7 +43,6 @@ REMOVE, KEEP, IF_ASKED = "remove", "keep", "asked"
 VARIABLES_NAME = "//variables"
 GIVEN_NAME = "//given"  # the values of --env, if the record has only their names
 NEARBY_NAME = "//nearby"  # a manifest that lists `Needs.nearby`, without the bytes
-CATALOG_NAME = "//programs"  # only in formats up to 7; nothing reads it
 DIRECTORY_NAME = "//files"  # see node/view/directory_index.py
 SAME_FILE = "//"  # in `paths`: a likeness.place_of follows, so no other file will do
 

@@ -18,15 +18,7 @@ from typing import Callable, Sequence
 from cluster.frames import Offer
 from records.compat import NamedTuple
 from records.ended import MadeTrace
-from records.record import (
-    FINAL,
-    NO_CONTENT,
-    SMALL_BYTES,
-    UNFINISHED,
-    Content,
-    Record,
-    State,
-)
+from records.record import FINAL, SMALL_BYTES, UNFINISHED, Content, Record, State
 from taskqueue import Queue
 
 
@@ -37,7 +29,7 @@ class Trace(NamedTuple):
     task: str  # the key of the task that made it
     worker: str
     caller: str  # the lasting id of the job's submitter
-    rank: tuple[int, int, float]  # The trace with the greatest rank is the job's.
+    rank: tuple[int, float]  # The trace with the greatest rank is the job's.
 
 
 class Traces:
@@ -97,8 +89,7 @@ class Traces:
             if run.inc and ("traced" in detail or "covered" in detail):
                 self.amended.setdefault(record.label, set()).add(record.key)
             if "traced" in detail and not run.is_untrusted:
-                base = detail.get("trace", NO_CONTENT)  # Format 4 has no generations.
-                rank = detail.get("generation", 0), base.size, -detail.get("end", 0.0)
+                rank = detail.get("generation", 0), -detail.get("end", 0.0)
                 if known is None or rank > known.rank:
                     self._traces[record.label] = Trace(
                         content=detail["traced"],

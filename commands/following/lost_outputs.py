@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Iterable
 import conditions
 from commands.port.call import Call
 from node.contents.manifest import BadManifest, Kind
+from node.legacy.loading import load_manifest
 from node.links.services import Service
 from node.workspace.cache_names import is_cache
-from node.workspace.loading import load_manifest
 from records.digests import is_in_place
 from records.record import NO_CONTENT, SMALL_BYTES, Record, Run, State
 

@@ -32,12 +32,7 @@ class Recipe(NamedTuple):
 
 def recipe_of(needs: Needs) -> Recipe | None:
     """Return a task's recipe, or None if its inputs cannot be read again."""
-    if not needs.has_workspace:
-        return None
-    if needs.workspace is None:  # Format 2 lists what was sent, by name.
-        names = [file.name for file in needs.files]
-        return Recipe(not names, names, names)
-    words = needs.workspace.recipe
+    words = needs.workspace.recipe if needs.workspace else ()
     if not words:
         return None
     pairs = [word.partition("=")[::2] for word in words[1:]]

@@ -33,13 +33,13 @@ from commands.port.errors import CommandError
 from commands.port.remote_work import Json, WorkSite
 from leoronic.shared.file_status import TICK_NS
 from node.contents.manifest import NUMBER_MAX, BadManifest, Entry, Kind, read_files
+from node.legacy.loading import load_manifest
 from node.receipts.disk_looks import DiskLooks
 from node.receipts.own_inputs import PathChange
 from node.receipts.receipt import UNKNOWN, FileVersion, Stage, short_name
 from node.receipts.receipt_store import line_of, store_at
 from node.receipts.recording import Recorder, RunEnding, change_of, ending_of
 from node.view.entries import short_hash
-from node.workspace.loading import load_manifest
 from node.workspace.snapshot import layers_of
 from records.compat import NamedTuple
 from records.encoding import string_field

@@ -20,7 +20,8 @@ from commands.web.task_views import (
     rows,
     squares,
 )
-from node.contents.manifest import BadManifest, Kind, Source, read_manifest
+from node.contents.manifest import BadManifest, Kind, Source
+from node.legacy.loading import load_manifest
 from records.record import Record, State
 
 FAILURES_SHOWN = 50
@@ -119,8 +120,8 @@ def _newest(call: Call, labels: set[str], most: int) -> set[str]:
 
 def _first_image(manifest: Source) -> str:
     try:
-        entries = read_manifest(manifest).entries.values()
-    except (BadManifest, OSError):  # A result of format 2 has no manifest.
+        entries = load_manifest(manifest).entries.values()
+    except (BadManifest, OSError):
         return ""
     files = [entry for entry in entries if entry.kind is Kind.FILE]
     if sum(entry.size for entry in files) > IMAGE_BYTES_MAX:

@@ -132,6 +132,7 @@ class Entry(NamedTuple):
 
 
 DIRECTORY_VERSION = "directory"
+OUTSIDE_FOLDER = ".leoronic_outside"  # where `get` puts what lay outside the directory
 # A row of the index has this many fields, then an object with any others that are set.
 FIXED_FIELDS = 10
 OPTIONAL = Entry._fields[FIXED_FIELDS:]
@@ -157,7 +158,7 @@ class Manifest(NamedTuple):
     problems: Sequence[str] = ()  # files that are missing from a result
     is_confined: bool = False  # the task was given links that an untrusted node made
     outside: Mapping[str, Entry] = {}  # by their paths from the root directory
-    is_marked: bool = False  # The index has that list; see legacy/format4.py.
+    is_marked: bool = False  # The index has that list; see legacy/loading.py.
 
     def outside_part(self) -> Manifest:
         """Return the entries outside the directory as a result for /."""

@@ -47,7 +47,7 @@ from node.delivery.syncing import sync_all
 from node.disk import free_bytes
 from node.errors import words
 from node.futures import NEVER
-from node.legacy.format4 import result_of_full_view
+from node.legacy.loading import load_manifest, result_of_full_view
 from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Loop
@@ -55,7 +55,6 @@ from node.receipts.disk_looks import DiskLooks
 from node.receipts.recording import Recorder, RunEnding
 from node.transfer.fetching import STALL_S, Transfers
 from node.view.directory_index import Scope, parse_index
-from node.workspace.loading import load_manifest
 from records.compat import NamedTuple
 from records.ended import HOME_IS_ABSENT, HOME_IS_GONE, RESULT_CHANGED
 from records.noted_disks import UNMOUNTED, Disks, NotedDisk, parse_disks

@@ -11,10 +11,9 @@ from itertools import chain, count
 
 from leoronic.shared.tree import real_path
 from node.contents.delivery_notes import WROTE_OUTSIDE, abridged, listed
-from node.contents.manifest import Entry, Kind, Manifest
+from node.contents.manifest import OUTSIDE_FOLDER, Entry, Kind, Manifest
 from node.contents.protected import Protected
 from node.delivery.destination import located
-from node.legacy.format4 import OUTSIDE_FOLDER
 from node.view.directory_index import Scope
 
 

@@ -1,1 +1,1 @@
-"""Readers of the formats that earlier releases stored (D19). Nothing writes them."""
+"""All that knows the stored formats of earlier releases; chain.py lists them."""

@@ -1,7 +1,6 @@
 """A run in a workspace that has what was sent, and nothing else.
 
-It cannot tell whether it lacks a file. Tasks with --no-send run like this, and so do
-those that format 2 has stored.
+It cannot tell whether it lacks a file. Tasks with --no-send run like this.
 """
 
 from __future__ import annotations

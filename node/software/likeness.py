@@ -45,9 +45,9 @@ def _build_of(path: str, size: int, version: tuple[int, int]) -> int:
 
 
 def is_build(path: str, build: int) -> bool:
-    """Return whether a program is a certain build. Format 4 stores only its size."""
+    """Return whether a program is a certain build."""
     try:
-        return build in (build_of(path), os.path.getsize(path))
+        return build == build_of(path)
     except OSError:
         return False
 

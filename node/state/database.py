@@ -156,6 +156,12 @@ def tasks(db: Connection) -> Iterator[tuple[bytes, str]]:
         yield key, value.decode("ascii", "replace")
 
 
+def tasks_after(db: Connection, after: bytes, count: int) -> list[tuple[bytes, bytes]]:
+    """Return the keys and the texts of the next tasks."""
+    query = "SELECT key, value FROM records WHERE key > ? ORDER BY key LIMIT ?"
+    return db.execute(query, (after, count)).fetchall()
+
+
 def task_texts(db: Connection, after: bytes, count: int) -> tuple[bytes, str]:
     """Return the last key and the joined texts of the next tasks; b'' at the end."""
     rows = "SELECT key, value FROM records WHERE key > ? ORDER BY key LIMIT ?"

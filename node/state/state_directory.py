@@ -65,7 +65,8 @@ def lock(home: str) -> int:
     return fd
 
 
-def _stored_format(home: str) -> str | None:
+def stored_format(home: str) -> str | None:
+    """Return the text of the file with the number, if there is one."""
     try:
         with open(os.path.join(home, FORMAT_NAME), "rb") as file:
             return file.readline(20).decode("ascii", "replace").strip()
@@ -74,7 +75,7 @@ def _stored_format(home: str) -> str | None:
 
 
 def _refuse_unknown_format(home: str) -> None:
-    stored = _stored_format(home)
+    stored = stored_format(home)
     if stored is None:
         return
     if not stored.isdecimal():
@@ -93,7 +94,7 @@ def _refuse_unknown_format(home: str) -> None:
 
 def record_format(home: str) -> None:
     """Note that the directory now has the current format."""
-    if _stored_format(home) != str(FORMAT):
+    if stored_format(home) != str(FORMAT):
         write_atomically(os.path.join(home, FORMAT_NAME), b"%d\n" % FORMAT)
 
 

@@ -1,7 +1,7 @@
 """What a node keeps on disk: its queue, what tasks printed, and their files.
 
     home/lock        flocked while in use; has the process id      state_directory.py
-    home/format      the format number                             migrations.py
+    home/format      the format number                             legacy/chain.py
     home/queue/db    SQLite: tasks, the node's facts, new outputs  database.py
     home/outputs.db  older small outputs (see output_store.py)     archive.py
     home/ballast     space held back for a full disk               writer.py
@@ -32,7 +32,7 @@ from node.state import database, state_directory, writer
 from node.state.archive import Archive
 from node.state.state_directory import InUse as InUse
 from node.state.writer import Change, DatabaseWriter, OnWritten
-from node.store import migrations
+from node.store import opening
 from node.store.output_store import Outputs
 from records.compat import Protocol
 from records.estimates import Estimates
@@ -115,7 +115,7 @@ class Store:
         notices: list[str] = []
         try:
             self._lock = state_directory.take(self.home)
-            db = migrations.open_database(self.home, former_homes, notices)
+            db = opening.open_database(self.home, former_homes, notices)
             self.meta = database.facts(db)
             self.contents.open()
             listeners = self._on_trouble, self.contents.use.on_record

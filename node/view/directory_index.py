@@ -16,6 +16,7 @@ from typing import Iterator, Mapping, Sequence
 from leoronic.shared.privacy import Consent
 from leoronic.shared.tree import as_task_sees
 from node import packed_json
+from node.legacy import old_indexes
 from node.remembered import Remembered
 from node.view import entries, places
 from node.view.entries import FileRow, Folder, parse_absolute
@@ -24,7 +25,6 @@ from records.checks import flag, mapping, sequence, string
 from records.compat import NamedTuple
 from records.submitter import Submitter
 
-FIELDS_OF_FORMAT_4 = 11  # of a scope
 ROWS_MAX = 10_000  # whose text is remembered, since the next call has mostly the same
 ROWS_AT_ONCE = 200  # Encoding so many takes about 0.1 MiB.
 
@@ -47,7 +47,7 @@ class Scope(NamedTuple):
     prefixes: Sequence[str]  # the installations of programs on the PATH, and of modules
     mounts: Mapping[str, str]  # a file system's mount point -> its source
     unignored: Sequence[str]  # named directories that were too large to be sent
-    consent: Consent | None = None  # None in a scope of version 1.3
+    consent: Consent | None = None  # None in the oldest stored scopes
     own: Sequence[str] = ()  # the user's folders among the system's, as /opt/proj is
     # The paths outside the directory that appear in the job's code, as keys. Being
     # listed here does not entitle the job to read a path.
@@ -57,7 +57,7 @@ class Scope(NamedTuple):
 
     def signature(self, key: bytes) -> str:
         """Return the caller's proof that it has made this scope."""
-        fields = self[:FIELDS_OF_FORMAT_4] if self.consent is None else self
+        fields = self[: old_indexes.SCOPE.oldest] if self.consent is None else self
         return hmac.new(key, json.dumps(fields).encode("ascii"), "sha256").hexdigest()
 
     def is_system(self, path: str) -> bool:
@@ -248,18 +248,16 @@ def _folder_in(line: bytes) -> Mapping[str, Folder]:
 
 
 def parse_index(data: bytes) -> DirectoryIndex:
-    """Undo `pack_index`; until format 5, all is in one line. Raises ValueError."""
+    """Undo `pack_index`. Raises ValueError."""
     text = packed_json.expand(data, entries.EXPANDED_BYTES_MAX)
     head, _, rest = text.partition(b"\n")
     lines, _, tail = rest.rpartition(b"\n")
-    scope, signature, listed, is_complete, followed, mode, outer, *more = sequence(
-        packed_json.parse(head + tail)
-    )
+    fields = old_indexes.INDEX.completed(sequence(packed_json.parse(head + tail)))
+    scope, signature, listed, is_complete, followed, mode, outer, *more = fields
+    withheld, names, examined_max = more
     folders = _folders(listed)
     for line in lines.split(b",\n"):
         folders.update(_folder_in(line))
-    # Version 1.3 has none of these.
-    withheld, names, examined_max = more or [{}, "", entries.SIGNED_MAX]
     links = [string(path) for path in sequence(followed)]
     return DirectoryIndex(
         _scope(scope),
@@ -285,9 +283,7 @@ def read_index(path: str) -> DirectoryIndex:
 
 
 def _scope(value: object) -> Scope:
-    fields = sequence(value)
-    if len(fields) == FIELDS_OF_FORMAT_4:
-        fields = [*fields, None, [], {}, [], False]
+    fields = old_indexes.SCOPE.completed(sequence(value))
     *fields, consent, own, spelled, caseless, is_in_git = fields
     directory, shown, home, uid, gid, *lists, mounts, unignored = fields
     named, folders, written, prefixes = (_paths(each) for each in lists)

@@ -10,6 +10,7 @@ from typing import Dict, Iterable
 
 from leoronic.shared.file_status import Stamp
 from node import packed_json
+from node.legacy import old_indexes
 from records.checks import flag, mapping, sequence, string
 from records.compat import NamedTuple
 
@@ -123,9 +124,8 @@ def parse_row(value: object) -> FileRow:
             return row
     if isinstance(value, int) and 0 <= value < len(UNEXAMINED):
         return UNEXAMINED[value]
-    mode, size, modified_ns, changed_ns, inode, is_mine, target, *more = sequence(value)
-    missing: list[object] = [0, 0]  # Format 4 has no device, and format 6 no salt.
-    device, salt = more + missing[len(more) :]
+    *fields, device, salt = old_indexes.ROW.completed(sequence(value))
+    mode, size, modified_ns, changed_ns, inode, is_mine, target = fields
     return FileRow(
         whole(mode, 0, 0o177777),
         whole(size),

@@ -17,12 +17,11 @@ from net import Fields
 from node.contents.content_store import SMALL_OUTPUT_BYTES
 from node.contents.manifest import NUMBER_MAX, Entry, Manifest, Source
 from node.errors import FileChanged
-from node.legacy.format4 import result_of_full_view
+from node.legacy.loading import load_manifest, result_of_full_view
 from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Thread, clock
 from node.transfer.fetching import Transfers
-from node.workspace.loading import load_manifest
 from node.workspace.result_index import EarlierResult, ResultIndex
 from records.compat import NamedTuple
 from records.record import Record

@@ -12,11 +12,11 @@ from functools import lru_cache
 from typing import Hashable, Sequence
 
 from node.contents.manifest import Manifest
+from node.legacy.loading import load_manifest
 from node.workspace.earlier_results import EarlierResults
 from node.workspace.folders_above import FoldersAbove
 from node.workspace.held_disks import HeldDisks
 from node.workspace.layout import Layout
-from node.workspace.loading import load_manifest
 from node.workspace.lower_layers import LowerLayer, SharedLayer, SharedLayers
 from node.workspace.run_files import LINGER_LARGE_S, RunFiles
 from node.workspace.workspace import WorkspaceDirectory

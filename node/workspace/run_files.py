@@ -87,7 +87,7 @@ class RunFiles:
         for run in set(names).intersection(self.copies.noted_runs()):
             self.copies.remove(run)
         for name in names:
-            if name.startswith((OVERFLOW_PREFIX, "left-")):  # The second is format 2's.
+            if name.startswith(OVERFLOW_PREFIX):
                 os.unlink(os.path.join(self.notes, name))
 
     def remove_idle_copies(self) -> LoopFuture[None]:

@@ -148,10 +148,8 @@ def _stored_before(
 
 
 def layers_of(needs: Needs) -> Sequence[Layer]:
-    """Return a task's layers. In format 2, each of its files is one."""
-    if needs.workspace is None:
-        return [Layer(file.digest) for file in needs.files]
-    return needs.workspace.layers
+    """Return a task's layers."""
+    return needs.workspace.layers if needs.workspace else ()
 
 
 def named_layers(needs: Needs) -> Sequence[Layer]:

@@ -24,8 +24,8 @@ FIELDS = {
     "Detail": "node at why original sealed breach printed inherits leads behind exit "
     "cause end took out err left large "
     "home borrowed cpu peak oom way caller trace safety budget "
-    "traced generation waited cold "
-    "untraced covered whole build nospace connected wrote lack void missed "
+    "traced generation waited "
+    "untraced covered whole nospace connected lack void missed "
     "beyond awaits sign blame filled room crowded",
     # These are encoded by position or number.
     "Workspace": "layers stdin env named withheld mirror recipe umask",

@@ -139,11 +139,11 @@ class JobCounts:
 
 
 class _NewestTry(NamedTuple):
-    """How a task with retries is counted. In format 2, each try has its own label."""
+    """How a task with retries is counted."""
 
     key: str
     state: State
-    labels: tuple[str, ...]
+    label: str
 
 
 class JobIndex:
@@ -246,24 +246,19 @@ class JobIndex:
         records = self._queue.records
         root = changed.root
         former = self._newest.pop(root, None)
-        if former is None:
-            first = records.get(root)
-            former = _NewestTry(root, State.WAITING, ())
-            if first is not None and first.label:
-                former = _NewestTry(root, first.state, (first.label,))
-        for job in filter(None, map(self.counts.get, former.labels)):
-            job.remove(former.key, former.state)
+        first = None if former else records.get(root)
+        if first is not None:
+            former = _NewestTry(root, first.state, first.label)
+        if former and former.label in self.counts:
+            self.counts[former.label].remove(former.key, former.state)
         tries = filter(records.__contains__, (root, *self._queue.tries.get(root, ())))
         key = max(tries, key=lambda each: records.head(each)[:2], default=None)
         if key is None:
             return
         newest = changed if key == changed.key else records[key]
-        labels: set[str] = {newest.label}
+        if newest.label in self._queue.labels:
+            job = self.counts[newest.label]
+            job.add(newest)
+            job.end = max(job.end, newest.ended_at())
         if root in self._queue.tries:
-            labels.update(former.labels, [changed.label])
-        known = tuple(sorted(labels & self._queue.labels.keys()))
-        for label in known:
-            self.counts[label].add(newest)
-            self.counts[label].end = max(self.counts[label].end, newest.ended_at())
-        if root in self._queue.tries:
-            self._newest[root] = _NewestTry(key, newest.state, known)
+            self._newest[root] = _NewestTry(key, newest.state, newest.label)

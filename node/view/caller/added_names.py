@@ -19,9 +19,10 @@ from leoronic.shared.small_files import CACHES
 from leoronic.shared.tree import TRANSIENT, Tree, directories_above, join
 from node.contents.protected import BOOKKEEPING
 from node.disk import discard
+from node.legacy import old_indexes
 from node.remembered import Remembered
 from node.view import entries
-from records.checks import mapping, string
+from records.checks import mapping
 from records.compat import NamedTuple
 
 NAMES_MAX = 200_000
@@ -135,9 +136,7 @@ def _names_in(folder: str, most: int) -> _FolderNames | None:
 
 
 def _parse_names(value: object) -> dict[str, int]:
-    if isinstance(value, list):  # Format 5 has no inode numbers.
-        return dict.fromkeys(map(string, value), 0)
-    names = mapping(value).items()
+    names = mapping(old_indexes.with_inodes(value)).items()
     return {name: entries.whole(n, 0, entries.UNSIGNED_MAX) for name, n in names}
 
 

@@ -14,8 +14,8 @@ from node.contents.manifest import (
     ManifestWriter,
     read_manifest,
 )
+from node.legacy.loading import load_manifest
 from node.workspace.layout import Layout
-from node.workspace.loading import load_manifest
 from tests.support.fakes.round_trips import Ended, RoundTrips, tree, write
 from tests.support.versions.releases import checkout
 

@@ -12,27 +12,29 @@ import sqlite3
 import subprocess
 import sys
 import tempfile
+from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
+from commands.inputs.recipe import input_names
 from node import disk
 from node.contents.hashing import digest_of
-from node.legacy import format1_import
+from node.legacy import chain, format1_import
 from node.loop import Loop
 from node.state import database
-from node.store import Store, migrations
+from node.store import Store, opening
 from node.version import FORMAT
 from records.encoding import decode, text_of
 from tests.support.clusters.nodes import Member
 from tests.support.helpers import until
 from tests.support.versions.released_state import INPUT, fill
-from tests.support.versions.releases import SINCE_1_2, checkout, newest_in_ci
+from tests.support.versions.releases import SINCE_1_2, checkout
 
 # `start` in this file supplies the last step: a kill just after the migration.
-MIGRATING = {migrations.__file__, format1_import.__file__, disk.__file__, __file__}
-RENUMBERED = [f"format {release.format}" for release in SINCE_1_2]  # with equal records
+MIGRATING = {m.__file__ for m in (opening, chain, format1_import, disk)} | {__file__}
+NUMBERED = [f"format {release.format}" for release in SINCE_1_2]
 WRITES = re.compile(
     r"os\.(rename|replace|mkdir|rmdir|\w*link)|db\.execute|\.(create|finish)"
 )
@@ -68,6 +70,8 @@ def stored(tmp_path_factory):
         save(node, "set aside/home")
     with Member(program=checkout("da2bdfe")) as node:
         fill(node)
+        node.sh("leoronic_run --name bad 'cat kept.txt; false'", cwd=node.top)
+        node.call("leoronic_retry", "bad")
         save(node, "format 2/home", "both/home")
     for release in SINCE_1_2:
         with Member(program=checkout(release.commit)) as node:
@@ -141,8 +145,7 @@ def start_and_die(top, step):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "name",
-    ["format 1", "format 2", *newest_in_ci(RENUMBERED), "former", "set aside", "both"],
+    "name", ["format 1", "format 2", *NUMBERED, "former", "set aside", "both"]
 )
 def test_a_kill_at_any_step_of_a_migration_loses_nothing(copy_of, name):
     whole, _ = start(copy_of(name))
@@ -156,14 +159,41 @@ def test_a_kill_at_any_step_of_a_migration_loses_nothing(copy_of, name):
         assert found == whole, step
         assert not list(top.glob("home/damaged-*")), (step, notices)
         step += 1
-    assert step >= (2 if name in RENUMBERED else 5)
+    assert step >= 5
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["format 1", "format 2", *NUMBERED])
+def test_every_format_becomes_canonical_records_that_no_step_changes(copy_of, name):
+    top = copy_of(name)
+    whole, _ = start(top)
+    assert [text_of(decode(text)) for text in whole.records] == whole.records
+    with closing(database.open_unchecked(str(top / "home/queue/db"))) as db:
+        assert db.execute("PRAGMA user_version").fetchall() == [(FORMAT,)]
+        db.execute("PRAGMA user_version=0")  # as after a repair
+    assert start(top) == (whole, [])
+
+
+@pytest.mark.slow
+def test_a_queue_from_a_backup_is_converted_in_a_directory_of_today(copy_of):
+    whole, _ = start(copy_of(NUMBERED[-1]))
+    top = copy_of(NUMBERED[-1])
+    (top / "home/format").write_text(f"{FORMAT}\n")
+    assert start(top) == (whole, [])
+
+
+@pytest.mark.slow
+def test_a_retry_of_format_2_belongs_to_the_job_of_its_first_try(copy_of):
+    records = {r.key: r for r in map(decode, start(copy_of("format 2"))[0].records)}
+    (retry,) = (r for r in records.values() if r.origin and r.label)
+    assert retry.label == records[retry.origin].label
+    assert input_names(retry.needs) == ["kept.txt"]
 
 
 @pytest.mark.slow
 def test_nodes_that_migrate_separately_hold_the_same_canonical_records(copy_of):
     in_place, _ = start(copy_of("format 1"))
     assert start(copy_of("former"))[0] == in_place
-    assert [text_of(decode(text)) for text in in_place.records] == in_place.records
     records = {record.shown: record for record in map(decode, in_place.records)}
     retries = [record for record in records.values() if record.origin]
     assert len(retries) == 2

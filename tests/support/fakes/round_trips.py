@@ -22,8 +22,8 @@ from node.delivery.destination import DeliverySite
 from node.delivery.journal import Journal
 from node.delivery.placing import ResultPlacement
 from node.delivery.staging import Staging
+from node.legacy.loading import load_manifest
 from node.workspace.layout import Layout
-from node.workspace.loading import load_manifest
 from node.workspace.result_capture import ResultCapture
 from node.workspace.result_index import EarlierResult, ResultIndex
 from node.workspace.snapshot import Snapshot
