@@ -187,7 +187,7 @@ class Link:
     @property
     def mismatch(self) -> Mismatch | None:
         """How the other end differs, if that is why it ended."""
-        if self.ended not in (LinkEnd.WRONG_VERSION, LinkEnd.UNENCRYPTED):
+        if self.ended is not LinkEnd.WRONG_VERSION:
             return Mismatch.COOKIE if self.ended is LinkEnd.WRONG_COOKIE else None
         is_newer = self.codec.version > PROTOCOL
         return Mismatch.NEWER_PROTOCOL if is_newer else Mismatch.OLDER_PROTOCOL

@@ -32,7 +32,7 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
-from commands import old_shells, remote_functions, verbs
+from commands import remote_functions, verbs
 from commands.port import bookmark, usage
 from commands.port.call import Call, CallContext, Verb
 from commands.port.channel import Channel, Detach, UnsentAnswer, WholeParts
@@ -132,10 +132,8 @@ class Control(CallContext):
         respeller.begin(verbs.NAMES, verbs.stdout_of(call.name), call.args)
         if is_trial() and call.name != "get_tags":
             raise Unreachable("nothing was done: the node is being updated. Try again")
-        if not call.ghost:  # Otherwise the ghost has done this, near the files.
-            if view_root(call.cwd):
-                self.role.sandbox.on_call_from(view_root(call.cwd))
-            await old_shells.translate(call)
+        if not call.ghost and view_root(call.cwd):  # A ghost does this by itself.
+            self.role.sandbox.on_call_from(view_root(call.cwd))
         if self.is_ghosts and not verbs.is_local(call.name, call.args):
             await self._await_comrade(call)
             await _pass_on(connection, call)

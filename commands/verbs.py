@@ -195,12 +195,6 @@ _ENTRIES = (
     VerbEntry("pool_status", "commands.pool.pool_status", is_late=True),
     VerbEntry("pool_accept", "commands.pool.pool_join", local=_always, is_late=True),
     VerbEntry("pool_join", "commands.pool.pool_join", local=_always, is_late=True),
-    # For shells that still have the functions of an earlier release.
-    VerbEntry(
-        "add_tasks", "commands.seven_fields.add_task", function="add_tasks_from_str"
-    ),
-    VerbEntry("count_all", "commands.tasks.del_task"),
-    VerbEntry("top_frame", "commands.tasks.top"),
 )
 VERBS = {entry.name: entry for entry in _ENTRIES}
 ALIASES = {entry.alias: entry.name for entry in _ENTRIES if entry.alias}

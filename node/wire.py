@@ -39,7 +39,6 @@ if TYPE_CHECKING:
 
 MAGIC = b"Leoronic"
 HELLO = struct.Struct("!8sH16s8s8s32s")  # the same in every version
-FIRST_ENCRYPTED = 11  # of the versions of the protocol
 HEAD = struct.Struct("!IB")
 PROOF_BYTES = CODE_BYTES
 COOKIES_MAX = 8  # that a node accepts: the newest, and those in their grace period
@@ -82,12 +81,6 @@ class LinkEnd(Enum):
     WRONG_VERSION = LinkProblem(
         "it speaks version {} of Leoronic's protocol, this node version {}",
         "update {} node: copy the newer folder to it and start it again",
-    )
-    UNENCRYPTED = LinkProblem(
-        "it speaks version {} of Leoronic's protocol, this node version {}; "
-        "it runs Leoronic 1.2 or earlier, which does not encrypt",
-        "update that node: copy the newer folder to it and start it again. "
-        "Its Python needs the module ssl",
     )
     WRONG_COOKIE = LinkProblem(
         "it has another cookie",
@@ -227,8 +220,6 @@ class Codec:
             raise Closed(LinkEnd.NOT_OURS)
         if not self.is_client:
             self.out = self._hello  # in any case, so that the client sees our version
-        if self.version < FIRST_ENCRYPTED:
-            raise Closed(LinkEnd.UNENCRYPTED)
         if self.version != PROTOCOL:
             raise Closed(LinkEnd.WRONG_VERSION)
         self._claimed = PeerHello(node.hex(), writer.hex())

@@ -59,7 +59,6 @@ def _grammar(verb: str) -> _Grammar:
     meanings = {
         spelling: option for option in options_of(verb) for spelling in option.spellings
     }
-    meanings = {**_inherited_abbreviations(meanings), **meanings}
     short = ""
     long = []
     for spelling, option in meanings.items():
@@ -68,17 +67,6 @@ def _grammar(verb: str) -> _Grammar:
         else:
             short += spelling[1] + (":" if option.metavar else "")
     return _Grammar(short, long, meanings)
-
-
-def _inherited_abbreviations(options: dict[str, TaskOption]) -> dict[str, TaskOption]:
-    """Return the abbreviations that only a newer option would make ambiguous."""
-    found = {}
-    for start in {name[:end] for name in options for end in range(3, len(name))}:
-        fitting = [option for name, option in options.items() if name.startswith(start)]
-        oldest, *others = sorted(fitting, key=lambda option: option.since)
-        if others and oldest.since < others[0].since:
-            found[start] = oldest
-    return found
 
 
 def with_options(needs: Needs, given: Given) -> Needs:

@@ -1,7 +1,7 @@
 """The verbs with which python/leoronic adds tasks and collects their output.
 
 Users do not type them. `submit` and `results` must keep their behaviour, because copies
-of the package that were installed from an earlier release still call them.
+of the package that were installed from the last release still call them.
 """
 
 from __future__ import annotations

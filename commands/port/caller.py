@@ -22,7 +22,6 @@ from __future__ import annotations
 import os
 import re
 from contextlib import suppress
-from enum import IntEnum
 from hashlib import sha256
 
 from commands.port.channel import Inbox, UnsentAnswer
@@ -41,7 +40,7 @@ DEFAULT_COLUMNS, DEFAULT_LINES = 80, 24
 MERGED = "m"  # among the terminals: stdout and stderr are one pipe or file
 TOOL = "t"  # likewise: a program such as make or xargs has started the command
 NESTED = "n"  # likewise: a task has
-AT_PROMPT = "leoronic__at_prompt"  # is asked for as a variable, which old clients lack
+AT_PROMPT = "leoronic__at_prompt"  # is asked for as a variable
 _OCTAL = re.compile("[0-7]{1,4}")
 
 
@@ -53,22 +52,13 @@ class TooLarge(UsageError):
     """The caller's reply exceeds the verb's limit."""
 
 
-class ClientGeneration(IntEnum):
-    """Which generation of leoronic_utilities a client is."""
-
-    FIRST_RELEASE = 1  # some verbs had other names: see old_shells.py
-    NO_QUESTIONS = 2  # the second release, and clients written in Python
-    CURRENT = 3
-
-
 class Caller:
     """What a request says about its client.
 
-    `description` is "TERMINALS SHELL LINES LEVEL STDIN [UMASK [=]]". Older clients send
-    only the first word, or the first three. The caller's spelling (node/advice.py)
-    follows a colon in LEVEL, or in STDIN if there is no level, where released nodes
-    ignore it. Its spaces are sent as tabs. A ghost that passes a call on adds a second
-    line, which is `screened`.
+    `description` is "TERMINALS SHELL LINES LEVEL STDIN [UMASK [=]]". Clients in Python
+    leave LEVEL empty. The caller's spelling (node/advice.py) follows a colon in LEVEL,
+    or else in STDIN. Its spaces are sent as tabs. A ghost that passes a call on adds a
+    second line, which is `screened`.
     """
 
     def __init__(
@@ -92,14 +82,7 @@ class Caller:
         # The owner's bits stay clear, or the node could not read the results.
         self.umask = int(umask, 8) & 0o077 if _OCTAL.fullmatch(umask) else None
         self.has_assignments = words[6:] == ["="]  # as in SEED=1 leoronic_run ...
-        if level:
-            self.level = ClientGeneration.CURRENT
-        else:
-            self.level = (
-                ClientGeneration.NO_QUESTIONS
-                if words[1:]
-                else ClientGeneration.FIRST_RELEASE
-            )
+        self.can_ask = bool(level)  # Clients in Python understand no questions.
         self._outbox = outbox
         self._inbox = inbox
         self._is_at_prompt: bool | None = None
@@ -112,11 +95,6 @@ class Caller:
     def message_width(self) -> int:
         """The columns of stderr, or 0 if that is not a terminal."""
         return self.columns if self.is_terminal(2) else 0
-
-    @property
-    def can_ask(self) -> bool:
-        """Whether the client understands questions."""
-        return self.level is ClientGeneration.CURRENT
 
     @property
     def is_interactive(self) -> bool:
@@ -201,10 +179,7 @@ class Caller:
 
     def _ask(self, kind: str, argument: str, subject: str) -> Reply:
         if not self.can_ask:
-            raise UsageError(
-                f"this shell's functions are too old to send {subject}. "
-                "Source leoronic_utilities again"
-            )
+            raise UsageError(f"this client cannot send {subject}")
         mark = os.urandom(MARK_BYTES).hex()
         self._outbox.put_line(
             kind, f"{mark} {argument}" if argument or kind == "F" else mark

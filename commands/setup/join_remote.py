@@ -74,7 +74,7 @@ def _join(invitation: Invitation, plan: JoinPlan) -> JoinReport:
         _refuse_stranded_ghost(invitation, plan, environment)
     if plan.starts_at_boot and not (plan.may_be_fixed or remote_boot.best_starter()):
         return _refuse_boot(was_running)
-    starter = _choose_starter(plan)
+    starter = remote_boot.best_starter() if plan.starts_at_boot else ""
     if was_running and plan.restarts:
         remote_home.stop_node(client.identity()["home"])
     is_running = was_running and remote_home.is_running()
@@ -145,23 +145,13 @@ def _refuse_stranded_ghost(
             invitation.give_up(invitation.whereabouts(is_ghost=True))
 
 
-def _choose_starter(plan: JoinPlan) -> str:
-    """Return what is to start the node at boot, if that is to be arranged now."""
-    is_stranded = remote_boot.has_stranded_unit()
-    starter = remote_boot.best_starter() if plan.starts_at_boot or is_stranded else ""
-    if is_stranded and starter != UNIT:
-        remote_boot.output_of(*SYSTEMCTL, "stop", "leoronic")
-        remote_boot.output_of("bash", f"{program.FOLDER}/leoronic", "--uninstall")
-    return starter
-
-
 def _has_our_node(invitation: Invitation) -> bool:
     """Return whether a node runs. One that is starting, as after a boot, is awaited."""
     if not remote_home.is_running():
         return remote_home.await_answer(join_settings.checked(os.environ).home)
     if invitation.meet(MEETING_S):
         return True
-    with suppress(CommandError, OSError):  # It is too old to say who it is.
+    with suppress(CommandError, OSError):  # It does not say who it is.
         settings = remote_home.running_settings()
         has_our_port = settings["LEORONIC_PORT"] == invitation.port
         if has_our_port and _is_our_cookie(settings["LEORONIC_COOKIE_FILE"]):

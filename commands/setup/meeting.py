@@ -14,7 +14,6 @@ import socket
 from contextlib import suppress
 from typing import Sequence
 
-from commands.port.errors import CommandError
 from commands.setup import client
 from node.config.node_settings import is_unicast
 from node.links import beacons
@@ -98,10 +97,7 @@ def dial(there: NetworkPosition, hostname: str) -> list[FailedDial]:
     ]
     if there.is_ghost or not usable:
         return []
-    try:
-        rows = json.loads(client.ask("dial", *usable[:ADDRESSES_MAX]))
-    except CommandError:  # Before 1.5, a node lacks the verb.
-        return []
+    rows = json.loads(client.ask("dial", *usable[:ADDRESSES_MAX]))
     return [FailedDial(*row) for row in rows]
 
 

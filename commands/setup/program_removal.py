@@ -1,6 +1,6 @@
 """Removing a copy of the program from a folder that may also have the user's files.
 
-A file is ours only if this version or a release has the same bytes at the same path.
+A file is ours only if this version or the last release has the same bytes at that path.
 A folder is ours only if one of them has files in it. All else stays (D17).
 """
 
@@ -31,7 +31,7 @@ def fingerprints_of(folder: str) -> set[str]:
 
 
 def released_fingerprints() -> set[str]:
-    """Return those of all releases that could join a machine."""
+    """Return those of the last release."""
     lines = program.read(RELEASED).decode().splitlines()
     return {word for line in lines if not line.startswith("#") for word in line.split()}
 

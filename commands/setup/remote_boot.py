@@ -16,7 +16,6 @@ from node import program
 
 UNIT, CRON = "unit", "cron"
 BOOT_MARK = b"# leoronic --install"  # MARK in autostart.bash
-JOIN_MARK = b"LEORONIC_PEERS="  # What `join` installs always has this setting.
 SYSTEMCTL = "systemctl", "--user"
 
 
@@ -57,11 +56,3 @@ def installed() -> dict[str, bytes]:
         entries.append((UNIT, program.read(unit)))
     work = os.fsencode(os.path.basename(os.path.realpath(WORK)))
     return {how: text for how, text in entries if BOOT_MARK in text and work in text}
-
-
-def has_stranded_unit() -> bool:
-    """Return whether `join` has left a unit that runs only during a login.
-
-    Versions 1.2 and 1.3 did. Its node starts with each ssh session, and ends with it.
-    """
-    return JOIN_MARK in installed().get(UNIT, b"") and has_manager() and not lingers()

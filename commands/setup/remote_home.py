@@ -117,7 +117,7 @@ class Invitation(NamedTuple):
             if addresses or is_late:
                 return addresses
             if time.monotonic() > asked_at + DIAL_ME_S:
-                with suppress(CommandError):  # Before 1.4, a node lacks `identity`.
+                with suppress(CommandError):  # The node may be restarting.
                     self.answer(DIAL_ME, self.whereabouts_of_node(home))
                 asked_at = time.monotonic()
             time.sleep(POLL_S)

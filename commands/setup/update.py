@@ -67,9 +67,8 @@ def _parse(arguments: Sequence[str]) -> str:
     if len(arguments) > 1 or any(word.startswith("-") for word in arguments):
         raise UsageError("unexpected argument. Usage: leoronic_update [FOLDER]")
     folder = arguments[0] if arguments else program.FOLDER
-    # Older versions lack this file, and could not open today's state either.
     if not os.path.isfile(os.path.join(folder, "node/update/receiving.py")):
-        raise UsageError(f"{quoted(folder)} is not a Leoronic folder of 1.2 or later")
+        raise UsageError(f"{quoted(folder)} is not the folder of a current Leoronic")
     return folder
 
 

@@ -12,7 +12,7 @@ import os
 import shlex
 import shutil
 import time
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from typing import Iterator, Mapping, Sequence
 
 from commands.port.errors import Refused, UsageError
@@ -81,8 +81,7 @@ def invite() -> tuple[Invitation, bytes]:
         raise Refused("ssh is not installed. On Debian: apt install openssh-client")
     config = {row["name"]: row["value"] for row in client.ask_rows("config", "--json")}
     peers = [n["address"] for n in client.present_nodes() if n["role"] == "comrade"]
-    with suppress(Refused):  # Before 1.5, a node lacks the verb.
-        peers = json.loads(client.ask("dialable")) or peers
+    peers = json.loads(client.ask("dialable")) or peers
     port = config["LEORONIC_PORT"]
     discovery = config["LEORONIC_DISCOVERY"]
     cookie = program.read(config["LEORONIC_COOKIE_FILE"])

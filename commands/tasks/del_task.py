@@ -155,16 +155,6 @@ def _tell(call: Call, deleted: Ownership, count: int) -> None:
         call.err(f"cancelled {counted(count)}")
 
 
-async def count_all(call: Call) -> None:
-    """leoronic_count_all: describe what `leoronic_del_task all` would delete.
-
-    The first release's functions call this before they ask.
-    """
-    unfinished = list(call.core.scheduler.unfinished)
-    if unfinished:
-        call.line(_describe(call, unfinished))
-
-
 async def _confirm(call: Call, records: list[Record]) -> None:
     if not call.caller.is_interactive:
         raise UsageError(

@@ -74,22 +74,6 @@ async def _quits_within(call: Call, seconds: float) -> bool:
     return False
 
 
-async def top_frame(call: Call) -> None:
-    """leoronic_top_frame COLUMNS LINES STATE: print one frame of leoronic_top.
-
-    The first release's functions call this every second and draw the frame.
-    """
-    from commands.overview.screens import LiveScreen
-
-    _, words = call.parse(3, 3)
-    if not all(map(_is_size, words[:2])):
-        raise call.usage_error("COLUMNS and LINES must be positive numbers")
-    memory = await live.task_memory(call)
-    lines = await LiveScreen(call).frame(int(words[0]), int(words[1]), memory)
-    frame = f"{ERASE_LINE}\n".join(lines) + f"{ERASE_BELOW}\n"
-    await call.print_all(["\n", frame])  # The first line is STATE, which is not used.
-
-
 async def _piped(call: Call, memory: Mapping[str, int]) -> list[str]:
     from commands.tasks import jobs
 

@@ -52,9 +52,7 @@ async def web(call: Call) -> None:
     if await _is_logged(call):
         call.err("the key is left out of the log. To see it, type the command again")
         url = url.partition("?")[0]
-    # In two parts: the functions of earlier releases pass a whole line to the browser.
-    call.raw(url.encode())
-    call.line("")
+    call.line(url)
     if call.caller.can_ask and await call.caller.has_variable("leoronic__display"):
         call.put("B", url_with_ticket)
 

@@ -5,9 +5,7 @@ size, and questions are answered together by one broadcast, so nothing is amplif
 With LEORONIC_DISCOVERY=off no Beacons are created.
 
 Nodes of different versions recognize each other's beacons, dial, and so learn why they
-cannot link. Version 1.2 does not stretch a passphrase, and would take its fingerprint
-for another cookie's. Such beacons therefore begin with a word that 1.2 ignores, and it
-is the newer node that recognizes the older.
+cannot link.
 """
 
 from __future__ import annotations
@@ -32,8 +30,8 @@ BEACON = struct.Struct("!8sB16s8sH")  # magic, kind, cluster, node, port
 HERE, WHO = 1, 2  # a comrade is here; which comrades are there?
 ALSO_HERE = 3  # a comrade is here, and still accepts this former cookie
 NO_CLUSTER = bytes(16)  # the fingerprint of a node that has no cookie yet
-NO_COOKIE = CookieKey(b"", NO_CLUSTER, NO_CLUSTER)
-MAGICS = {False: wire.MAGIC, True: b"LeoronSt"}  # by whether the cookie is stretched
+NO_COOKIE = CookieKey(b"", NO_CLUSTER)
+MAGICS = wire.MAGIC, b"LeoronSt"  # Version 1.6 sends the second for a passphrase.
 
 CARDS = ("en", "eth", "wl")  # real network cards, as opposed to tunnels and bridges
 UNSPECIFIED = "00000000"
@@ -124,9 +122,8 @@ class Beacons:
         messages.append((self._kind, newest))
         for _, broadcast in networks():
             for kind, key in messages:
-                magic = MAGICS[key.is_stretched]
-                cluster = key.fingerprint
-                beacon = BEACON.pack(magic, kind, cluster, self._node, self._port)
+                fields = kind, key.fingerprint, self._node, self._port
+                beacon = BEACON.pack(wire.MAGIC, *fields)
                 with suppress(OSError):  # That network is down at the moment.
                     self._sock.sendto(beacon, (broadcast, self._port))
 
@@ -146,13 +143,9 @@ class Beacons:
             return
         magic, kind, cluster, node, port = BEACON.unpack(datagram)
         # A cluster has one port, so nobody can aim our dials at other services.
-        if magic not in MAGICS.values() or port != self._port or node == self._node:
+        if magic not in MAGICS or port != self._port or node == self._node:
             return
         ours = [key.fingerprint for key in self._keys()]
-        # Our dial would confirm a guess that cost no stretching. So only this kind may
-        # cause one: right or wrong, it counts against the limits of `_is_news`.
-        if kind == HERE:
-            ours += [key.unstretched_fingerprint for key in self._keys()]
         is_ours = cluster in ours or NO_CLUSTER in ours
         now = self._loop.clock()
         if kind == WHO:

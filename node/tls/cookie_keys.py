@@ -26,22 +26,11 @@ def _code(secret: bytes, text: bytes) -> bytes:
     return blake2b(text, key=key, digest_size=CODE_BYTES).digest()
 
 
-def _fingerprint(secret: bytes) -> bytes:
-    return _code(secret, b"cluster")[:FINGERPRINT_BYTES]
-
-
 class CookieKey(NamedTuple):
     """A cookie, ready for use."""
 
     secret: bytes
     fingerprint: bytes
-    # What version 1.2 broadcasts for this cookie. It must never be sent.
-    unstretched_fingerprint: bytes
-
-    @property
-    def is_stretched(self) -> bool:
-        """Whether the cookie is a passphrase."""
-        return self.fingerprint != self.unstretched_fingerprint
 
     def code(self, *parts: bytes) -> bytes:
         """Return a code for a text, which only a holder of the cookie can compute."""
@@ -67,4 +56,4 @@ def key_of(cookie: bytes) -> CookieKey:
     secret = cookie
     if not RANDOM.fullmatch(cookie):
         secret = pbkdf2_hmac("sha256", cookie, STRETCH_SALT, STRETCH_ROUNDS)
-    return CookieKey(secret, _fingerprint(secret), _fingerprint(cookie))
+    return CookieKey(secret, _code(secret, b"cluster")[:FINGERPRINT_BYTES])

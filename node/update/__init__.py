@@ -24,22 +24,8 @@ STAGED = "new"  # the unpacked version
 TRIAL_STATE = "trial"  # the copy of the state directory that a trial uses
 PREVIOUS = "previous"  # the files that the last update replaced
 OUTCOME = "outcome"  # the ticket, a newline, and the problem if there was one
-FORMER_MANUAL = "former-manual"  # no file; `leftovers` names it if those pages remain
-FORMER_LAYOUT = "former-layout"  # likewise, if any of FORMER_SCRIPTS remains
-
-# The pages that 1.2 or 1.3 had directly in docs/. Their installers leave them there.
-FORMER_PAGES = [
-    f"docs/{name}.md"
-    for name in "borrowing commands contributing failures files install limits "
-    "machines python running security sending sharing snakemake state tasks "
-    "troubleshooting views web internals".split()
-]
-# Where 1.2, and 1.3 and 1.4, had these. Their installers remove only Python files.
-FORMER_SCRIPTS = [
-    f"{folder}/{name}"
-    for folder in ("commands", "commands/programs")
-    for name in ("autostart.bash", "demo", "temporary.bash")
-]
+# The files of the last release that this one lacks. Installers remove only modules.
+FORMER_FILES = ("docs/older-releases.md",)
 
 INSTALLER = "leoronic_installer"  # a trial node's variable: the pid that started it
 
@@ -54,7 +40,10 @@ def is_trial() -> bool:
 
 
 def leftovers(home: str) -> list[str]:
-    """Return the names in STATE/update that a starting node should not find there."""
+    """Return the names in STATE/update that a starting node should not find there.
+
+    Any of FORMER_FILES that an update has left in the program's folder follow.
+    """
     try:
         names = os.listdir(os.path.join(home, FOLDER))
     except OSError:
@@ -62,10 +51,7 @@ def leftovers(home: str) -> list[str]:
     temporary = STAGED, TRIAL_STATE
     found = [name for name in names if name in temporary or ARCHIVE in name]
     if PREVIOUS in names:
-        if os.path.exists(f"{program.FOLDER}/{FORMER_PAGES[-1]}"):
-            found.append(FORMER_MANUAL)
-        if any(os.path.isfile(f"{program.FOLDER}/{name}") for name in FORMER_SCRIPTS):
-            found.append(FORMER_LAYOUT)
+        found += (p for p in FORMER_FILES if os.path.isfile(f"{program.FOLDER}/{p}"))
     return found
 
 

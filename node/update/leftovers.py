@@ -1,4 +1,4 @@
-"""Clean up after an update that was killed, or that an earlier release has installed.
+"""Clean up after an update that was killed, or that has left former files.
 
     leftovers HOME NAME...
 
@@ -14,15 +14,7 @@ from typing import Sequence
 
 from node import program
 from node.disk import discard
-from node.update import (
-    FOLDER,
-    FORMER_LAYOUT,
-    FORMER_MANUAL,
-    FORMER_PAGES,
-    FORMER_SCRIPTS,
-    PREVIOUS,
-    switching,
-)
+from node.update import FOLDER, FORMER_FILES, PREVIOUS, switching
 from node.update.replacing import journal_of
 
 
@@ -30,10 +22,7 @@ def main(arguments: Sequence[str]) -> None:
     """Remove these names, and a journal that was not committed."""
     home, *names = arguments
     previous = f"{home}/{FOLDER}/{PREVIOUS}"
-    if FORMER_MANUAL in names:
-        _move_out(FORMER_PAGES, previous)
-    if FORMER_LAYOUT in names:
-        _move_out(FORMER_SCRIPTS, previous)
+    _move_out([name for name in names if name in FORMER_FILES], previous)
     switching.drop(journal_of(program.FOLDER, previous))
     for path in (f"{home}/{FOLDER}/{name}" for name in names):
         if os.path.isdir(path):
@@ -45,7 +34,6 @@ def main(arguments: Sequence[str]) -> None:
 def _move_out(paths: Sequence[str], previous: str) -> None:
     """Move former files of the program aside, since the user may have edited one."""
     for path in paths:
-        if os.path.isfile(f"{program.FOLDER}/{path}"):
-            with suppress(OSError):
-                os.makedirs(os.path.dirname(f"{previous}/{path}"), exist_ok=True)
-                shutil.move(f"{program.FOLDER}/{path}", f"{previous}/{path}")
+        with suppress(OSError):
+            os.makedirs(os.path.dirname(f"{previous}/{path}"), exist_ok=True)
+            shutil.move(f"{program.FOLDER}/{path}", f"{previous}/{path}")

@@ -20,11 +20,11 @@ from typing import Mapping, Sequence
 from node import program
 from node.errors import words
 from node.program import CODE_FOLDERS, LAUNCHER
-from node.update import FORMER_PAGES, switching
 from node.update import UpdateError as UpdateError
+from node.update import switching
 from node.update.sources import Sources
 
-MARKED_START = re.compile(rb"^(?:leoronic_)?when_up\(\) \{\r?\n", re.MULTILINE)
+MARKED_START = re.compile(rb"^when_up\(\) \{\r?\n", re.MULTILINE)
 MARKED_END = re.compile(rb"^\}", re.MULTILINE)
 FINISH_SOURCE = program.read(switching.__file__)  # before another node replaces it
 
@@ -79,7 +79,7 @@ def _lacks(target: str, path: str, data: bytes) -> bool:
 
 
 def _obsolete(target: str, new: Mapping[str, bytes]) -> list[str]:
-    """Return the modules and pages that only the old version has, not the user's."""
+    """Return the modules that only the old version has, not the user's."""
     extra = [
         path
         for path in program.list_files(target)
@@ -88,10 +88,7 @@ def _obsolete(target: str, new: Mapping[str, bytes]) -> list[str]:
     needed = Sources(target).needed if extra else set()
     # A leftover package would hide a new module of the same name.
     hiding = {path[: -len(".py")] + "/__init__.py" for path in new}
-    pages = [
-        p for p in FORMER_PAGES if p not in new and os.path.isfile(f"{target}/{p}")
-    ]
-    return pages + [path for path in extra if path in needed or path in hiding]
+    return [path for path in extra if path in needed or path in hiding]
 
 
 def _back_up(target: str, paths: list[str], backup: str) -> None:

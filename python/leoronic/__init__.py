@@ -19,8 +19,7 @@ Each line imports only the lines below it:
     source, settings    modules and `messages`, so they must not move
     messages            what a script and its tasks send each other
     modules             which modules are the user's own, and their source
-    control,            names that moved to shared/
-    task_options
+    control             `ask`, under the name by which stored pickles refer to it
     shared/             what the node imports too; the rest is optional
 
 The names below are imported on first use, because workers and nodes need none of them.
@@ -38,7 +37,6 @@ if not sys.platform.startswith(("linux", "android")):
     )
 
 if TYPE_CHECKING:
-    from . import task_options  # noqa: F401  An update then knows that it is ours.
     from .calls import Future, TaskDied
     from .control import ask
     from .executor import Cluster, Table

@@ -14,7 +14,6 @@ from shlex import quote
 
 import pytest
 
-from commands.adding.option_parser import meaning_of
 from tests.support.clusters.nodes import Member, at_once
 from tests.support.helpers import CHECKOUT, PATIENCE_S
 from tests.support.manual_examples import examples, normal
@@ -92,45 +91,6 @@ def test_each_function_is_still_a_verb(old, new):
 
     expected = [(0, words(helps(new)[f])) for f in helps(old)]
     assert [(code, words(text)) for code, text in found.values()] == expected
-
-
-def spelled_out(node, pairs):
-    """Return the option that each function takes each word for, if there is one.
-
-    A flag is given a value and any other option none, so nothing is carried out.
-    """
-    start = {"leoronic_map": "--name --"}
-    found = answers(node, [f"{f} {start.get(f, '')} {w}=x {w}" for f, w in pairs])
-    pattern = r"option (--\S+) (?:requires|must not have an) argument"
-    matches = (re.search(pattern, text) for _, text in found.values())
-    return {pair: match[1] for pair, match in zip(pairs, matches) if match}
-
-
-@lru_cache(maxsize=None)
-def abbreviations(node):
-    pairs = set()
-    for function in helps(node):
-        options = options_of(node, function)
-        starts = {o[:length] for o in options for length in range(3, len(o))}
-        pairs.update((function, word) for word in starts - options)
-    return spelled_out(node, sorted(pairs))
-
-
-def test_abbreviated_options_keep_their_meaning(old, new):
-    accepted = abbreviations(old)
-    assert ("leoronic_map", "--p") in accepted
-    assert accepted["leoronic_map", "--pri"] == "--priority"
-    current = spelled_out(new, list(accepted))
-    assert current.keys() == accepted.keys()
-    # Where a new option has the same beginning, the abbreviation is an option itself.
-    for (function, word), option in accepted.items():
-        if current[function, word] != option:
-            rest = "-- x" if function == "leoronic_map" else ""
-            takes_value = meaning_of(function.partition("_")[2], option).metavar
-            for value in ("1", "'../x y'") if takes_value else ("",):
-                line = f"{function} --dry-run %s {value} true {rest}"
-                short, whole = answers(new, [line % word, line % option]).values()
-                assert short == whole, (function, word)
 
 
 def test_mistakes_have_the_same_exit_codes(old, new):

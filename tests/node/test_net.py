@@ -150,9 +150,6 @@ def test_other_versions_copies_ghosts_and_other_protocols_are_distinguished():
     later = server()
     later._hello = later._hello[:8] + b"\0\x63" + later._hello[10:]
     assert Pair(client(), later).closed[0] is LinkEnd.WRONG_VERSION
-    later = server()
-    later._hello = later._hello[:8] + b"\0\x0a" + later._hello[10:]
-    assert Pair(client(), later).closed[0] is LinkEnd.UNENCRYPTED
     copy = BOB._replace(node=ALICE.node)
     assert Pair(client(), server(me=copy)).closed == {1: LinkEnd.COPY, 0: LinkEnd.COPY}
     assert Pair(client(me=GHOST), server()).ends[1].peer == GHOST

@@ -69,7 +69,7 @@ LAYERS = {
         adding overview tasks
         submit
         seven_fields pool web
-        verbs remote_functions old_shells attaching completion control
+        verbs remote_functions attaching completion control
         setup manual
         boot borrow""",
     "roles": """result_locations job_answers interims idle_memory kept_copies
@@ -81,7 +81,7 @@ LAYERS = {
         pilot""",
     "python": """leoronic snakemake_executor_plugin_leoronic""",
     "python.leoronic": """shared
-        classes control messages modules restore settings source task_options
+        classes control messages modules restore settings source
         pickling
         inputs
         calls

@@ -41,7 +41,7 @@ FUNCTIONS_SHOWN = {
         + ["get_all_files"]
     ],
     "docs/reference/install.md": ["leoronic_run"],  # where the functions are explained
-    "docs/older-releases.md": ["leoronic_stop"],  # typed in version 1.0
+    "CHANGELOG.md": ["leoronic_stop"],  # typed in version 1.0
     "docs/developers/changes.md": ["leoronic_count"] * 3,  # source code
 }
 EXAMPLE_FILES = {"commands/tasks/count.py", "leoronic.py", "re.py", "train.py"}

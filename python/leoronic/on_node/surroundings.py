@@ -32,7 +32,7 @@ class Surroundings:
 
     def __init__(self, origin: ScriptSite) -> None:
         self.origin = origin
-        self.way = os.environ.pop(WAY_VARIABLE, "")  # "" with no_send, or an old node
+        self.way = os.environ.pop(WAY_VARIABLE, "")  # "" with no_send
         self.sight = _sight(origin, self.way)
         self.workspace = os.getcwd()
         self.root = ""  # the private folder that stands for / above a plain workspace

@@ -267,12 +267,11 @@ class NodeLink:
             words += ["--if", f"worker:is_not {node}"]
         if Workaround.AT_HOME in task_request.manners and self.status.home:
             words += ["--if", f"worker:is {self.status.home}"]
+        uses_nodes = Workaround.NODES_PROGRAMS in task_request.manners
         if (
-            options.asks_for_nodes_programs
-            or Workaround.NODES_PROGRAMS in task_request.manners
-        ):
-            if self.status.has_views and not options.fixes_programs:
-                return [*words, "--programs", "node"]
+            uses_nodes or options.asks_for_nodes_programs
+        ) and not options.fixes_programs:
+            return [*words, "--programs", "node"]
         usual = os.environ.get(PROGRAMS_VARIABLE)
         if usual and options.given.keys().isdisjoint(["programs", "no-send"]):
             words += ["--programs", usual]
@@ -311,7 +310,7 @@ class NodeLink:
         words = self._run_options(task_request)
         paths = view.write(copies)
         view.check_unchanged()
-        if "no-send" in self.options.given or not self.status.has_views:
+        if "no-send" in self.options.given:
             words += (word for path in paths for word in ("--send", path))
             return [*words, "--home", root + view.home], copies
         task_folder.write_description(folder, task_request, self.options, self.loaded)

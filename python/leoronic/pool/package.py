@@ -14,11 +14,6 @@ from importlib.util import MAGIC_NUMBER
 from pathlib import Path
 
 PACKAGE = Path(__file__).absolute().parent.parent
-# An update from version 1.2 leaves that version's modules beside these.
-TOP_MODULES = (
-    *("__init__", "calls", "classes", "control", "executor", "joblib"),
-    *("messages", "modules", "restore", "settings", "source"),
-)
 # What every worker imports is sent compiled too. Another Python takes the source.
 COMPILED = (
     *("on_node/", "classes", "messages", "modules", "restore", "source", "__init__"),
@@ -33,7 +28,7 @@ def package_archive() -> bytes:
     """Return the zip file. It is made once, as an update may replace the modules."""
     if PACKAGE.parent.is_file():  # This is a worker.
         return PACKAGE.parent.read_bytes()
-    paths = [*(PACKAGE / f"{name}.py" for name in TOP_MODULES), *PACKAGE.glob("*/*.py")]
+    paths = [*PACKAGE.glob("*.py"), *PACKAGE.glob("*/*.py")]
     buffer = io.BytesIO()
     with zipfile.ZipFile(buffer, "w") as archive:
         for path in sorted(paths):

@@ -17,16 +17,6 @@ PathLike = Union[str, "os.PathLike[str]"]
 
 KNOWN = {option.name: option for option in options_of("pool")}
 PER_CALL = [name for name, option in KNOWN.items() if option.effect is ATTEMPT]
-# Version 1.0 accepted a beginning of these, down to so many letters.
-SHORTEST = {
-    "on": 1,
-    "if": 1,
-    "after": 2,
-    "timeout": 1,
-    "retries": 3,
-    "priority": 1,
-    "results": 3,
-}
 
 
 class PoolOptions(NamedTuple):
@@ -160,7 +150,7 @@ def _check_count(option: str, count: int | None) -> None:
 def _run_options(others: Mapping[str, object]) -> dict[str, list[str]]:
     given: dict[str, list[str]] = {}
     for keyword, value in others.items():
-        name = _option_of(keyword)
+        name = keyword.rstrip("_").replace("_", "-")  # `if` is written if_
         if name not in KNOWN:
             flags_last = sorted(KNOWN, key=lambda name: not KNOWN[name].metavar)
             known = ", ".join(flags_last).replace("-", "_")
@@ -176,12 +166,6 @@ def _run_options(others: Mapping[str, object]) -> dict[str, list[str]]:
     if "env" in given:
         given["env"] = [_with_value(variable) for variable in given["env"]]
     return {name: values for name, values in given.items() if values}
-
-
-def _option_of(keyword: str) -> str:
-    name = keyword.rstrip("_").replace("_", "-")  # `if` is written if_
-    meant = (o for o, n in SHORTEST.items() if o.startswith(name) and len(name) >= n)
-    return name if name in KNOWN else next(meant, name)
 
 
 def _with_value(variable: str) -> str:

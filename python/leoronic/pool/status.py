@@ -60,7 +60,6 @@ class PoolStatus:
         self._paces: dict[str, float] = {}  # by node; a greater one is slower
         self.resting: set[str] = set()  # the tasks at home that hardly compute
         self.calls_compute = True  # Otherwise a slow node is no slower.
-        self.has_views = True  # False if the node runs version 1.2
         self.ended_at = math.inf  # when the tasks of the pool's previous run ended
         self._options = options
         self._stuck_since: dict[str, float] = {}
@@ -90,7 +89,6 @@ class PoolStatus:
         self._paces = news.get("paces", {})
         self.resting.difference_update(task["id"] for task in news["tasks"])
         self.resting.update(news.get("resting", ()))
-        self.has_views = "voids" in news
         self.ended_at = news.get("ended") or math.inf
         changed = [TaskStatus(**fields) for fields in news["tasks"]]
         new = [task for task in changed if task.id not in self.tasks]

@@ -127,11 +127,8 @@ def write_description(
         sent_outside=task_request.files.view.sent_outside,
         ignores_modes=task_request.files.view.ignores_modes,
     )
-    # A node of an earlier release refuses fields that it does not know.
-    optional = PoolHandover._field_defaults
-    fields = {k: v for k, v in handover._asdict().items() if v or k not in optional}
     with open(os.path.join(folder, DESCRIPTION), "w") as file:
-        json.dump(fields, file)
+        json.dump(handover._asdict(), file)
 
 
 def _variables() -> dict[str, str]:

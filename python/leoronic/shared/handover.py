@@ -4,8 +4,8 @@
     FOLDER/loaded.json    LoadedPrograms
     FOLDER/files/         the prefetch as it was at submit, and the pool's own files
 
-commands/pool/staged_inputs.py reads it. A script may have the package of an earlier
-release than its node, so a new field needs a default.
+commands/pool/staged_inputs.py reads it. A script may have the package of the last
+release, so a new field needs a default.
 """
 
 from __future__ import annotations

@@ -61,9 +61,6 @@ class TaskOption(NamedTuple):
     help: str  # lines that fit 80 columns beside the terms; "": it is not listed
     takers: tuple[str, ...]  # SHELL, SHELL_AND_POOL, ALL, or single verbs
     effect: OptionEffect
-    # The first version that has it. An abbreviation means the oldest option that fits,
-    # so a new option never takes one away.
-    since: tuple[int, int]
     # The field of records.needs.Needs that gets its value; a flag inverts the default.
     # "": the verb reads the option itself, through commands/adding/options.py.
     field: str = ""
@@ -100,8 +97,6 @@ def options_of(taker: str) -> list[TaskOption]:
 
 
 START, OUTCOME, ATTEMPT, OTHER = OptionEffect
-V1_0, V1_2, V1_3, V1_5, V1_6 = (1, 0), (1, 2), (1, 3), (1, 5), (1, 6)
-V2_0 = (2, 0)
 PROGRAMS_WORDS = ("any", "mine", "node")
 PROGRAMS_VARIABLE = "LEORONIC_PROGRAMS"  # of the caller: the default for --programs
 
@@ -109,237 +104,237 @@ PROGRAMS_VARIABLE = "LEORONIC_PROGRAMS"  # of the caller: the default for --prog
 TASK_OPTIONS = (
     TaskOption(
         "-c N", "it needs N cores (default 1)",
-        SHELL_AND_POOL, START, V1_0, field="cores", value=Integer(1, 100_000),
+        SHELL_AND_POOL, START, field="cores", value=Integer(1, 100_000),
         keyword="cores", called="CORES",
     ),
     TaskOption(
         "-m SIZE", "it needs this much memory: 512M, 2G",
-        SHELL_AND_POOL, START, V1_0, field="memory", value=Size(),
+        SHELL_AND_POOL, START, field="memory", value=Size(),
         keyword="memory", called="MEMORY",
     ),
     TaskOption(
         "-d SIZE", "it needs this much free disk space",
-        SHELL_AND_POOL, START, V1_0, field="storage", value=Size(),
+        SHELL_AND_POOL, START, field="storage", value=Size(),
         keyword="disk", called="STORAGE",
     ),
     TaskOption(
         "--alone", "it needs a node to itself",
-        SHELL_AND_POOL, START, V1_0, field="concurrency",
+        SHELL_AND_POOL, START, field="concurrency",
     ),
     TaskOption(
         "--needs NAME[=N]", "it needs a counted resource of its node, such as gpu",
-        SHELL_AND_POOL, START, V1_3,
+        SHELL_AND_POOL, START,
     ),
     TaskOption(
         "--at-most N", "run no more than N tasks of its job at a time",
-        SHELL_AND_POOL, START, V1_3, field="at_most", value=Integer(1, 1_000_000),
+        SHELL_AND_POOL, START, field="at_most", value=Integer(1, 1_000_000),
     ),
     TaskOption(
         "--on NODE|TAG", "run it on that node, or on one with that tag",
-        SHELL_AND_POOL, START, V1_0,
+        SHELL_AND_POOL, START,
     ),
     TaskOption(
         "--everywhere", "run it once on each machine, and label the output by node",
-        ("run",), START, V1_2,
+        ("run",), START,
     ),
     TaskOption(
         "--if CONDITION", "start it once this holds; see leoronic_task_format",
-        SHELL_AND_POOL, START, V1_0,
+        SHELL_AND_POOL, START,
     ),
     TaskOption(
         "--after NAME|ID", "start it once those have succeeded, with their results",
-        SHELL_AND_POOL, START, V1_0,
+        SHELL_AND_POOL, START,
     ),
     TaskOption(
         "--at TIME", 'start it no earlier than: 22:00, "2027-01-05 8:00", +2h',
-        SHELL, START, V1_3,
+        SHELL, START,
     ),
     TaskOption(
         "--name NAME", "add it to the job of that name",
-        SHELL, OTHER, V1_0,
+        SHELL, OTHER,
     ),
     TaskOption(
         "--keep-names",
         "keep the names of FILES; otherwise each gets a unique name,\n"
         "which replaces the original in COMMANDS",
-        SEVEN_FIELDS, OTHER, V1_0, field="keep_names",
+        SEVEN_FIELDS, OTHER, field="keep_names",
     ),
     TaskOption(
         "--timeout T", "stop it after T: 90, 10m, 1h30m",
-        ALL, ATTEMPT, V1_0, field="timeout", value=Duration(),
+        ALL, ATTEMPT, field="timeout", value=Duration(),
         seven_field_help="stop it after T: seconds, or 90s, 10m, 1h30m",
     ),
     TaskOption(
         "--retries N", "repeat a failure N times; 0: repeat only for a lost node",
-        ALL, ATTEMPT, V1_0, field="retries", value=Integer(0, 100),
+        ALL, ATTEMPT, field="retries", value=Integer(0, 100),
         seven_field_help="run it again, up to N times, if it fails",
     ),
     TaskOption(
         "--priority N", "tasks with a higher N start first (default 0)",
-        ALL, OTHER, V1_0, field="priority", value=Integer(-1_000_000, 1_000_000),
+        ALL, OTHER, field="priority", value=Integer(-1_000_000, 1_000_000),
     ),
     TaskOption(
         "--race", "repeat slow tasks on idle cores; effects may happen twice",
-        SHELL, START, V1_3, field="race",
+        SHELL, START, field="race",
     ),
     TaskOption(
         "--programs WHOSE",
         "any: also use machines that cannot run your programs, with\n"
         "their own; node: use each node's; mine: only yours",
-        SHELL_AND_POOL, START, V1_3, value=OneOf(PROGRAMS_WORDS),
+        SHELL_AND_POOL, START, value=OneOf(PROGRAMS_WORDS),
     ),
     TaskOption(
         "--direct", "run it on this machine, in the real directory",
-        ("run", "map", "add"), START, V2_0,
+        ("run", "map", "add"), START,
     ),
     TaskOption(
         "--send PATH", "also send this file or directory, whatever its size",
-        SHELL, OTHER, V1_0,
+        SHELL, OTHER,
     ),
     TaskOption(
         "--no-send", "send nothing but what --send names",
-        SHELL_AND_POOL, OTHER, V1_0,
+        SHELL_AND_POOL, OTHER,
     ),
     TaskOption(
         "--no-copy", "read the inputs in place; leave them alone until it ends",
-        ("run", "map", "add"), OTHER, V1_5,
+        ("run", "map", "add"), OTHER,
     ),
     TaskOption(
         "--results GLOB", "bring back only such files, as in '*.png'",
-        SHELL_AND_POOL, OTHER, V1_0,
+        SHELL_AND_POOL, OTHER,
     ),
     TaskOption(
         "--no-results", "bring back nothing",
-        SHELL_AND_POOL, OTHER, V1_0,
+        SHELL_AND_POOL, OTHER,
     ),
     TaskOption(
         "--no-remove", "keep the files that it removes",
-        ("run", "map", "add"), OTHER, V2_0,
+        ("run", "map", "add"), OTHER,
     ),
     TaskOption(
         "--mirror", "remove them even with --results, --no-results or --no-send",
-        SHELL_AND_POOL, OTHER, V1_2,
+        SHELL_AND_POOL, OTHER,
     ),
     TaskOption(
         "--env NAME[=V]", "set this variable, or send one that is not sent by itself",
-        SHELL_AND_POOL, OUTCOME, V1_2,
+        SHELL_AND_POOL, OUTCOME,
     ),
     TaskOption(
         "-i", "send standard input, even if it is not a pipe for it alone",
-        SHELL, OTHER, V1_2,
+        SHELL, OTHER,
     ),
     TaskOption(
         "-n", "do not send standard input",
-        SHELL, OTHER, V1_2,
+        SHELL, OTHER,
     ),
     TaskOption(
         "--notify COMMAND",
         "run this here when the job has ended, however it ended; it\n"
         "sees $LEORONIC_JOB, $LEORONIC_DONE and $LEORONIC_FAILED",
-        ("run", "map", "add"), OTHER, V1_3,
+        ("run", "map", "add"), OTHER,
     ),
     TaskOption(
         "--dry-run", "print the command and its files, and add nothing",
-        SHELL, OTHER, V1_2,
+        SHELL, OTHER,
     ),
     TaskOption(
         "--max-args N", "or -n N: give each task N values; {} is that many words",
-        ("map",), OTHER, V1_5, value=Integer(1, 1_000_000), also="-N",
+        ("map",), OTHER, value=Integer(1, 1_000_000), also="-N",
     ),
     TaskOption(
         "-j N", "or -P N: the same as --at-most N; 0 sets no limit",
-        ("map",), START, V1_6, value=Integer(0, 1_000_000),
+        ("map",), START, value=Integer(0, 1_000_000),
         also="-P --jobs --max-procs",
     ),
     TaskOption(
         "--tag", "put the value and a tab before each line of output",
-        ("map",), OTHER, V1_6,
+        ("map",), OTHER,
     ),
     TaskOption(
         "--halt", "after a failure, cancel the tasks that have not started",
-        ("map",), START, V1_5,
+        ("map",), START,
     ),
     TaskOption(
         "--pipepart FILE", "one task for each piece of FILE, on its standard input",
-        ("map",), OTHER, V1_5,
+        ("map",), OTHER,
     ),
     TaskOption(
         "--block SIZE", "a piece ends with the first line beyond this size: 10M",
-        ("map",), OTHER, V1_5, value=Size(),
+        ("map",), OTHER, value=Size(),
     ),
     TaskOption(
         "--record-lines N", "cut only between records of N lines, as in FASTQ",
-        ("map",), OTHER, V1_5, value=Integer(1, 1_000_000_000),
+        ("map",), OTHER, value=Integer(1, 1_000_000_000),
     ),
     TaskOption(
         "--record-start TEXT", "cut only before a line that begins so, as in FASTA",
-        ("map",), OTHER, V1_5,
+        ("map",), OTHER,
     ),
     TaskOption(
         "--header-lines N", "every piece begins with the file's first N lines",
-        ("map",), OTHER, V1_6, value=Integer(0, 1_000_000_000),
+        ("map",), OTHER, value=Integer(0, 1_000_000_000),
     ),
     TaskOption(
         "--csv FILE", "one task for each row, with {column} or {1}, {2}",
-        ("map",), OTHER, V1_2,
+        ("map",), OTHER,
     ),
     TaskOption(
         "--separator C",
         "its cells are separated by C: a character, tab or none",
-        ("map",), OTHER, V1_3,
+        ("map",), OTHER,
     ),
     TaskOption(
         "--header", "a header names the columns, or begins every piece",
-        ("map",), OTHER, V1_3,
+        ("map",), OTHER,
     ),
     TaskOption(
         "--no-header", "the first line has values, like the others",
-        ("map",), OTHER, V1_3,
+        ("map",), OTHER,
     ),
     TaskOption(
         "-a FILE", "the values are the lines of FILE",
-        ("map",), OTHER, V1_6, also="--arg-file",
+        ("map",), OTHER, also="--arg-file",
     ),
     TaskOption(
         "-0", "values end with NUL, as from find -print0",
-        ("map",), OTHER, V1_2, also="--null",
+        ("map",), OTHER, also="--null",
     ),
     TaskOption(
         "--encoding NAME", "the encoding of a list or table that is not UTF-8",
-        ("map",), OTHER, V2_0,
+        ("map",), OTHER,
     ),
     TaskOption(
         "--resume", "skip what succeeded with the same command and inputs",
-        ("map",), OTHER, V1_2,
+        ("map",), OTHER,
     ),
     TaskOption(
         "--remake", "the same as --resume",
-        ("map",), OTHER, V1_6,
+        ("map",), OTHER,
     ),
     TaskOption(
         "--skip-missing", "like --resume, but also skip a value whose result is gone",
-        ("map",), OTHER, V2_0,
+        ("map",), OTHER,
     ),
     TaskOption(
         "--no-wait", "add the tasks, print the job's name and return",
-        ("map",), OTHER, V1_2,
+        ("map",), OTHER,
     ),
     TaskOption(
         "--send", "each value names a file, which is sent along; {} is its copy",
-        ("add_sweep",), OTHER, V1_0,
+        ("add_sweep",), OTHER,
     ),
     # Those of GNU parallel and xargs, mostly for what a map does anyway.
-    TaskOption("-I TEXT", "", ("map",), OTHER, V1_6),
-    TaskOption("-r", "", ("map",), OTHER, V1_6, also="--no-run-if-empty"),
-    TaskOption("--keep-order", "", ("map",), OTHER, V1_5, also="-k"),
-    TaskOption("--bar", "", ("map",), OTHER, V1_5),
-    TaskOption("--eta", "", ("map",), OTHER, V1_5),
-    TaskOption("--progress", "", ("map",), OTHER, V1_5),
-    TaskOption("--will-cite", "", ("map",), OTHER, V1_5),
+    TaskOption("-I TEXT", "", ("map",), OTHER),
+    TaskOption("-r", "", ("map",), OTHER, also="--no-run-if-empty"),
+    TaskOption("--keep-order", "", ("map",), OTHER, also="-k"),
+    TaskOption("--bar", "", ("map",), OTHER),
+    TaskOption("--eta", "", ("map",), OTHER),
+    TaskOption("--progress", "", ("map",), OTHER),
+    TaskOption("--will-cite", "", ("map",), OTHER),
     # For clients: where the results go, that each value is also its task's id, and
     # where a pool has put the inputs.
-    TaskOption("--home DIRECTORY", "", SHELL, OTHER, V1_0),
-    TaskOption("--ids", "", ("submit",), OTHER, V1_0),
-    TaskOption("--staged FOLDER", "", ("submit",), OTHER, V1_3),
+    TaskOption("--home DIRECTORY", "", SHELL, OTHER),
+    TaskOption("--ids", "", ("submit",), OTHER),
+    TaskOption("--staged FOLDER", "", ("submit",), OTHER),
 )
 # fmt: on

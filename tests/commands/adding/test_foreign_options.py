@@ -14,7 +14,7 @@ from commands.manual import help as manual
 from commands.manual import other_tools_page
 from commands.port import other_tools
 from commands.port.errors import UsageError
-from leoronic.shared.task_options import TASK_OPTIONS, V1_5
+from leoronic.shared.task_options import TASK_OPTIONS
 from node.advice import in_message
 from records.ways import Way
 from tests.support.clusters.every_way import in_ways
@@ -109,11 +109,9 @@ def test_advised_lines_do_what_the_option_did(option, command, printed):
 
 
 @pytest.mark.parametrize("verb", ["run", "map", "add", "submit"])
-def test_no_released_option_or_abbreviation_is_taken_for_another_tools(verb):
-    spellings = {o.spelling[:n] for o in TASK_OPTIONS for n in range(2, 20)} - {"--"}
-    for spelling in spellings:
-        option = option_parser.meaning_of(verb, spelling)
-        if option and option.since < V1_5:
+def test_no_option_of_every_verb_is_taken_for_another_tools(verb):
+    for option in TASK_OPTIONS:
+        for spelling in option.spellings if "submit" in option.takers else ():
             for value in ("2", "1.5G", "10m") if option.metavar else ("{}", "7z"):
                 assert not list(advice_on_options(verb, [spelling, value, "true"]))
 

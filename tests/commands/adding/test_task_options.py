@@ -5,8 +5,6 @@ The tests are generated from the table, so they cover a new option without a cha
 
 import pytest
 
-from commands.adding import option_parser
-from commands.adding.option_parser import meaning_of
 from leoronic.pool import pool_options
 from leoronic.shared import task_options
 from leoronic.shared.task_options import TASK_OPTIONS, Duration, Integer, OneOf, Size
@@ -105,24 +103,8 @@ def test_help_lists_and_tab_offers_exactly_the_options_of_a_verb(verb):
     assert not [option.term for option in own if f"\n{option.term}  " not in text]
 
 
-def test_a_new_option_takes_no_abbreviation_from_an_older_one():
-    def option(term, since):
-        return task_options.TaskOption(term, "", (), task_options.OTHER, since)
-
-    mirror, most = option("--mirror", (1, 2)), option("--most N", (1, 3))
-    options = [mirror, most, option("--mode X", (1, 3))]
-    found = option_parser._inherited_abbreviations({o.spelling: o for o in options})
-    assert found == {"--m": mirror}  # --mo stays ambiguous, and --mi needs no help.
-
-
 def test_only_options_that_change_the_outcome_are_in_a_named_pools_key(monkeypatch):
     monkeypatch.setattr(pool_options, "ask", lambda *words: "0")
     keywords = {"env": {"A": "1"}, "cores": 2, "priority": 5, "timeout": 9}
     options = pool_options.parse("name", (), None, "python3", (), keywords)
     assert options.outcome_words() == ["python3", "A=1"]
-
-
-def test_remake_takes_no_abbreviation_from_an_older_option():
-    meanings = {"--resum": "--resume", "--rem": "--remake", "--res": "--results"}
-    for short, meant in meanings.items():
-        assert meaning_of("map", short).spelling == meant

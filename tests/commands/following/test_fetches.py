@@ -34,7 +34,7 @@ def time_left(cluster):
 
 
 @pytest.mark.parametrize(
-    "line", ["jobs", "top_frame 80 24 -", "why job", "why --all job", "view job job"]
+    "line", ["jobs", "top_frame", "why job", "why --all job", "view job job"]
 )
 def test_a_screen_names_the_machine_and_the_amount_until_it_is_over(cluster, line):
     assert SENTENCE in shown(cluster, *line.split()).out.decode()

@@ -104,7 +104,7 @@ def test_cancelling_the_last_task_says_that_its_job_goes_on(cluster):
 def test_top_says_why_a_machine_is_idle_and_tells_tasks_apart(cluster):
     cluster.holds = lambda condition: True
     add(cluster, "job", FAMILIES[2][:3], "--on", "old1")
-    screen = ask(cluster, "top_frame", "80", "24", "").out.decode()
+    screen = ask(cluster, "top_frame").out.decode()
     assert "idle: it is ruled out (--on old1)" in screen and "IMG_0_" in screen
     assert "old2 ruled out" in "".join(ask(cluster, "jobs", tty="1").lines)
 

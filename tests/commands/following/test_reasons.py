@@ -110,10 +110,10 @@ def test_a_cycle_of_waiting_tasks_is_reported_however_long_it_is(comrade):
     text = "1K 1 1K true queue:is_first '' 'later 0' t0\n"
     for n in range(1, 990):
         text += f"1K 1 1K true 'queue:done t{n - 1}' '' 'later {n}' t{n}\n"
-    assert comrade.ask("add_tasks", text).code == 0
+    assert comrade.ask("add_tasks_from_str", text).code == 0
     assert "waits for a task that waits for it" in why(comrade, "t989")
     behind = "1K 1 1K true 'queue:done t3' '' last behind"
-    assert comrade.ask("add_tasks", behind).code == 0
+    assert comrade.ask("add_tasks_from_str", behind).code == 0
     assert "waits for a task that waits for it" in why(comrade, "behind")
 
 

@@ -28,7 +28,7 @@ def cluster():
 
 
 def test_top_why_and_the_page_name_it(cluster):
-    top = shown(cluster, "top_frame", "80", "24", "-").out.decode()
+    top = shown(cluster, "top_frame").out.decode()
     assert "a second copy for job" in top and "a second copy runs on old3" in top
     for name in "job", cluster.task.shown:
         assert b"a second copy runs on old3" in shown(cluster, "why", name).out

@@ -47,7 +47,7 @@ def test_every_verb_has_a_usage_and_a_summary():
 def test_every_function_with_help_has_a_row_in_the_table_of_verbs():
     sources = [path.read_text() for path in (CHECKOUT / "commands").rglob("*.py")]
     documented = set(re.findall(r'(?m)^    """leoronic_(\w+)[ :]', "".join(sources)))
-    assert documented == set(VERBS) - {"add_tasks"}
+    assert documented == set(VERBS)
 
 
 @pytest.mark.parametrize(

@@ -81,10 +81,9 @@ def test_a_name_that_bash_would_evaluate_is_never_sent():
     assert answer.startswith("E ") and answer.endswith("X 2") and not results
 
 
-@pytest.mark.parametrize("caller", ["", " shell 24"])
-def test_the_functions_of_a_release_are_never_asked(caller):
-    _, answer, _ = asking(lambda c: c.stdin().read_all(9), caller=caller)
-    assert "Source leoronic_utilities again" in answer and answer.endswith("X 2")
+def test_a_client_in_python_is_never_asked():
+    _, answer, _ = asking(lambda c: c.stdin().read_all(9), caller=" python 24  :")
+    assert "cannot send standard input" in answer and answer.endswith("X 2")
 
 
 # --- real shells on terminals ---------------------------------------------------------

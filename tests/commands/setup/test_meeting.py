@@ -2,7 +2,6 @@
 
 import pytest
 
-from commands.port.errors import Refused
 from commands.setup import client, meeting
 from commands.setup.meeting import FailedDial, NetworkPosition
 from node.version import VERSION
@@ -29,13 +28,9 @@ def test_every_usable_address_is_tried_once(monkeypatch, reached, hostname, dial
     assert asked == ["dial", *dialled]
 
 
-def test_a_node_that_is_too_old_to_dial_is_to_be_updated(monkeypatch):
-    def refuse(*words):
-        raise Refused("the running node is too old to know that")
-
-    monkeypatch.setattr(client, "ask", refuse)
-    monkeypatch.setattr(client, "present_nodes", lambda: [{"version": "1.4"}])
-    advice = meeting.explain(BEHIND_NAT, meeting.dial(BEHIND_NAT, OLD2))
+def test_a_node_of_another_version_is_to_be_updated(monkeypatch):
+    monkeypatch.setattr(client, "present_nodes", lambda: [{"version": "1.6"}])
+    advice = meeting.explain(BEHIND_NAT, [])
     assert "leoronic_update" in advice and "firewall" not in advice
 
 

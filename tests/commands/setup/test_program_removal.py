@@ -11,7 +11,7 @@ from commands.setup import leave_remote, remote_home
 from commands.setup.program_removal import fingerprints_of, released_fingerprints
 from node import program
 from node.update.replacing import with_marked_lines, write_file
-from tests.support.versions.releases import SINCE_1_2, checkout
+from tests.support.versions.releases import RELEASES, checkout
 
 
 @pytest.fixture
@@ -84,12 +84,11 @@ def test_all_that_the_user_has_added_or_edited_stays(folder):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", SINCE_1_2, ids=lambda release: release.commit)
-def test_of_a_stopped_release_only_the_edited_file_stays(folder, release):
-    old = checkout(release.commit)
-    lacking = sorted(fingerprints_of(str(old)) - released_fingerprints())
-    lines = textwrap.fill(" ".join(lacking), 120)
-    assert not lacking, "Append to commands/setup/released_files.txt:\n" + lines
+def test_of_the_stopped_last_release_only_the_edited_file_stays(folder):
+    old = checkout(RELEASES[-1].commit)
+    wanted = fingerprints_of(str(old))
+    lines = textwrap.fill(" ".join(sorted(wanted)), 120)
+    assert wanted == released_fingerprints(), "Put into released_files.txt:\n" + lines
     install(folder, old)
     (folder / "conditions.py").write_text("MINE = 1")
     leave_remote._provide_program()

@@ -14,14 +14,7 @@ from node.version import VERSION
 from tests.support.clusters.nodes import Cluster, Member
 from tests.support.helpers import CHECKOUT, copy_program, until
 from tests.support.tiers import extra
-from tests.support.versions.releases import (
-    SINCE_1_3,
-    SINCE_1_5,
-    V1_2,
-    V1_3,
-    V1_6,
-    newest_in_ci,
-)
+from tests.support.versions.releases import V1_2, V1_6
 from tests.support.versions.updates import (
     Ghost,
     adding,
@@ -35,11 +28,6 @@ from tests.support.versions.updates import (
 )
 
 pytestmark = pytest.mark.timeout(300)
-ONCE_OR_TWICE = [
-    pytest.param(V1_6, False, id=V1_6.commit),
-    *(extra(each, False, id=each.commit) for each in SINCE_1_3[:-1]),
-    *(extra(each, True, id=f"{each.commit}, twice") for each in SINCE_1_3),
-]
 OWN_LINES = b"\tgreet() {\n\t\tleoronic_add_tag mine\n}\n\tgreet\n"
 # Appended to comrade.py: on one node, it wrecks the real state and then fails.
 BAD_MIGRATION = """
@@ -81,12 +69,12 @@ def is_new(comrade):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("release, is_repeated", ONCE_OR_TWICE)
-def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_repeated):
+@pytest.mark.parametrize("is_repeated", [False, extra(True)], ids=["once", "twice"])
+def test_a_running_cluster_of_the_release_is_updated_with_its_ghost(is_repeated):
     cluster = Cluster(2, env={"LEORONIC_CORES": "1"})
     ghost, first = cluster.node("127.0.0.31", kind=Ghost), cluster.nodes[0]
     for node in cluster.all:
-        give_release(node, release)
+        give_release(node, V1_6)
     (first.program / "commands/mine.py").write_text("mine")
     expected = set(program.list_files())
     with cluster:
@@ -113,10 +101,8 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_re
             )
             own = {"commands/mine.py"} if node is first else set()
             assert set(program.list_files(str(node.program))) == expected | own
-            if release is V1_3:  # Its manual had another layout.
-                assert (node.home / "update/previous/docs/files.md").exists()
-            if release not in SINCE_1_5:
-                assert (node.home / "update/previous/commands/programs/demo").exists()
+            for path in update.FORMER_FILES:
+                assert (node.home / "update/previous" / path).exists()
 
         (first.directory / "script.py").write_text(POOL_SCRIPT)
         client = {"PYTHONPATH": str(first.program / "python")}
@@ -134,10 +120,9 @@ def test_a_running_cluster_of_a_release_is_updated_with_its_ghost(release, is_re
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", newest_in_ci(SINCE_1_5), ids="{0.commit}".format)
-def test_a_running_script_of_a_release_makes_its_first_pool_after_an_update(release):
+def test_a_running_script_of_the_release_makes_its_first_pool_after_an_update():
     node = Member()
-    give_release(node, release)
+    give_release(node, V1_6)
     updating = ["bash", str(node.program / "leoronic"), "update", str(CHECKOUT)]
     step = f"import subprocess; subprocess.run({updating}, stdout=2, check=True)\nwith"
     with node:
@@ -164,30 +149,15 @@ def test_version_1_2_is_told_the_way_and_stays_as_it_was(command):
 
 
 @pytest.mark.slow
-def test_a_new_ghost_among_comrades_of_1_2_explains_why_it_has_none():
-    cluster = Cluster(1)
-    (comrade,), ghost = cluster.nodes, cluster.node("127.0.0.31", kind=Ghost)
-    give_release(comrade, V1_2)
-    with cluster:
-        ghost.launch()
-        until("it reports its dial", lambda: "does not encrypt" in ghost.printed())
-        for verb in ("nodes", "doctor"):
-            code, _, err = ghost.ask(verb)
-            assert code == 3
-            assert f"(tried {comrade.address}: it speaks version 10" in err.decode()
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("release", newest_in_ci(SINCE_1_3), ids="{0.commit}".format)
-def test_a_release_keeps_its_format_and_tasks_when_a_migration_fails(release, tmp_path):
+def test_the_release_keeps_its_format_and_tasks_when_a_migration_fails(tmp_path):
     new, node = copy_program(tmp_path / "new"), Member("127.0.0.11")
-    give_release(node, release)
+    give_release(node, V1_6)
     append(new / "comrade.py", BAD_MIGRATION % node.address)
     with node:
         before, task = files_of(node.program), node.add("true", "worker:tag later")
         code, _, err = node.ask("update", str(new), timeout=200)
         assert code == 1 and b"the migration went wrong" in err
-        assert (node.home / "format").read_text() == "%d\n" % release.format
+        assert (node.home / "format").read_text() == "%d\n" % V1_6.format
         assert (files_of(node.program), node.states()) == (before, {task: "waiting"})
 
 

@@ -25,7 +25,7 @@ def test_waiting_and_running_tasks_are_deleted_and_finished_ones_reported(mixed)
 
 
 def test_deleting_all_needs_yes_and_is_answered_once_it_is_on_disk(comrade):
-    assert comrade.ask("add_tasks", "1K 1 1K true '' '' x\n" * 400).code == 0
+    assert comrade.ask("add_tasks_from_str", "1K 1 1K true '' '' x\n" * 400).code == 0
     answer = comrade.ask("del_task", "all")
     assert answer.code == 2
     assert (

@@ -69,7 +69,7 @@ def test_ends_and_timers_take_as_many_steps_in_a_larger_job():
 
 @pytest.mark.slow
 def test_screens_and_the_page_take_as_many_steps_for_a_larger_job():
-    for line in "jobs", "top_frame 80 24 x", "view overview", "view now", "nodes":
+    for line in "jobs", "top_frame", "view overview", "view now", "nodes":
 
         def ask(cluster, line=line):
             cluster.finish("old1")  # So no earlier answer will do.

@@ -38,7 +38,7 @@ def test_a_new_cookie_has_the_form_of_every_release_and_a_short_code():
         assert len(cookie) == 64 and RANDOM.fullmatch(cookie)
         assert len(code_of(cookie).replace("-", "")) == 30
         assert cookie_from(code_of(cookie)) == cookie
-    assert not key_of(cookie).is_stretched
+    assert key_of(cookie).secret == cookie
     assert len(code_of(new_cookie(31)).replace("-", "")) == 31
     assert len(code_of(b"f" * 64).replace("-", "")) == 56
 

@@ -19,7 +19,7 @@ from node.links.beacons import ALSO_HERE, HERE, WHO, Beacons, bound
 from node.links.discovery import Links
 from node.links.keyring import Keyring
 from node.tls.cookie_keys import CookieKey, key_of
-from tests.support.fakes.link_pairs import PASSPHRASE, SECRET, Loop
+from tests.support.fakes.link_pairs import SECRET, Loop
 from tests.support.helpers import Told, free_port
 
 PORT = 7117
@@ -381,23 +381,9 @@ def test_a_comrade_is_recognized_by_any_cookie_that_both_still_accept(hints):
     hints.take(cluster=b"n" * 16)
     hints.take("10.0.0.3", says=ALSO_HERE, cluster=b"o" * 16)  # one that we never had
     hints.take("10.0.0.3")
-    hints.ours.append(CookieKey(b"", b"o" * 16, b"o" * 16))
+    hints.ours.append(CookieKey(b"", b"o" * 16))
     hints.take("10.0.0.4", cluster=b"o" * 16)  # It has only our former one.
     assert [is_ours for _, _, is_ours in hints.received] == [True] * 3
-
-
-@pytest.mark.medium
-def test_a_passphrase_of_version_1_2_is_recognized_but_guesses_are_rationed(hints):
-    hints.ours[:] = [key_of(PASSPHRASE)]
-    right = key_of(PASSPHRASE).unstretched_fingerprint
-    hints.take(cluster=right)
-    assert [is_ours for _, _, is_ours in hints.received] == [True]
-    hints.take("10.0.0.3", cluster=b"g" * 16)
-    for says in (HERE, ALSO_HERE, WHO):
-        hints.take("10.0.0.3", says=says, cluster=right)
-    hints.take("10.0.0.4", says=ALSO_HERE, cluster=right)
-    assert [is_ours for _, _, is_ours in hints.received] == [True, False]
-    assert not hints.loop.timers
 
 
 def test_a_named_peer_is_found_late_and_followed_to_a_new_address(lan, monkeypatch):

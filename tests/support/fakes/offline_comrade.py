@@ -19,6 +19,8 @@ from cluster.core import Core
 from cluster.effects import Acked, Check, Kill, LookUp, Persist, Start, Stopped
 from cluster.working.worker import Identity
 from commands.control import Control
+from commands.machines import live
+from commands.overview.screens import LiveScreen
 from commands.verbs import VERBS
 from node.contents.content_store import ContentStore
 from node.futures import LoopFuture
@@ -88,6 +90,12 @@ class Client:
         return parse(bytes(self.got))
 
 
+async def top_frame(call):
+    """A verb for tests: print one screen of `top`, which a terminal gets repeatedly."""
+    lines = await LiveScreen(call).frame(80, 24, await live.task_memory(call))
+    await call.print_all(line + "\n" for line in lines)
+
+
 class OfflineComrade:
     """A fake of comrade.py with its event loop, log, store and streams."""
 
@@ -124,6 +132,7 @@ class OfflineComrade:
         self.health = lambda: {"strange": {}}
         self.failed_dials = list
         modules = {e.name: e.load() for e in VERBS.values() if not e.is_program}
+        modules["top_frame"] = top_frame
         self.control, self._version = Control(self, verbs or modules), -1
 
     def clock(self):
