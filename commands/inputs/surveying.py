@@ -65,7 +65,7 @@ def survey_of(
         plan.read_by_others.update(
             dict.fromkeys(code_variables.looked_up_in(text), path)
         )
-    survey = _with_local_ties(survey, tree, request, code, environ)._replace(
+    survey = _with_local_ties(survey, request, code, environ)._replace(
         warnings=slurm_scripts.ignored_directives(request.commands[0], code.texts)
     )
     survey = _with_secrets(survey, site, request, plan, code, environ)
@@ -146,7 +146,6 @@ def _words_in(path: str, text: str) -> tuple[str, ...]:
 
 def _with_local_ties(
     survey: Survey,
-    tree: Tree,
     request: InputRequest,
     code: code_variables.Code,
     environ: Mapping[str, str],

@@ -22,7 +22,7 @@ from commands.port.call import Call
 from commands.port.columns import cut
 from commands.port.remote_work import RemoteGenerator
 from commands.software.native_flags import PROCESSOR
-from commands.software.survey import Shell, Survey
+from commands.software.survey import Survey
 from commands.submit import machine_check
 from commands.submit.preparing import PreparedCall, fill, prepare, template_of
 from commands.submit.values import Values
@@ -53,9 +53,7 @@ class BuiltTasks(NamedTuple):
     chosen: ChosenInputs
     reply: ChosenInputs  # `chosen`, without the omitted files that views will supply
     summary: str  # tells the user what is sent
-    shell: Shell | None
     rest: Builder | None = None  # makes the remaining tasks, and must be closed
-    is_listed: bool = False  # whether the tasks know the whole directory
     stdin_bytes: int = 0
 
     @property
@@ -113,7 +111,6 @@ class Builder:
     ) -> None:
         values, request, model, from_options = prepared
         self.totals = report.Totals()  # of the portions so far, if there are several
-        self.is_listed = False  # whether the tasks know the whole directory
         self._call = call
         self._values = values
         self._reading = reading
@@ -179,7 +176,6 @@ class Builder:
         if submitter is None or lasting != self._surveyed:
             self._surveyed = lasting
             submitter = await self._settle(from_options, survey)
-        self.is_listed = survey.is_listed
         needs = with_profile(needs, submitter._replace(listed_us=listed_us), survey)
         self._model = self._given._replace(needs=needs)
 
@@ -295,13 +291,12 @@ async def build_prepared(
     If that `may_split`, it may return the first tasks while the reading goes on.
     """
     request = prepared.request
-    shell = request.shell
     reading = InputReading(call, call.ghost, request, choose)
     reading.copies_here = not prepared.model.needs.keeper
     builder = Builder(call, prepared, reading)
     rest = None
     try:
-        exported = shell.variables if shell else {}
+        exported = request.shell.variables if request.shell else {}
         tasks = await builder.first_tasks({**exported, **request.variables})
         read = reading.reply.variables_read
         await check_unsent(call, prepared.values.command, request, read)
@@ -319,9 +314,7 @@ async def build_prepared(
         chosen=reading.reply,
         reply=reply,
         summary=text,
-        shell=shell,
         rest=rest,
-        is_listed=builder.is_listed,
         stdin_bytes=size,
     )
 

@@ -273,7 +273,7 @@ async def _run_job(
     del added
     if built.rest is not None:
         built.rest.close()
-    code = await _finish_map(call, records, [job, *jobs], count, keys, built)
+    code = await _finish_map(call, records, [job, *jobs], count, keys)
     await notification.report()
     return code or int(continuation.is_refused)
 
@@ -296,7 +296,7 @@ async def resume_map(
     _say_on_interrupt(call, name, records[0].needs.data.is_large)
     label = records[0].label
     keys = list(call.core.queue.labels.get(label, ()))
-    return await _finish_map(call, records, [name, label], count, keys, None)
+    return await _finish_map(call, records, [name, label], count, keys, is_resumed=True)
 
 
 def _say_on_interrupt(call: Call, name: str, reads_in_place: bool) -> None:
@@ -315,17 +315,16 @@ async def _finish_map(
     labels: Sequence[str],
     count: int,
     keys: list[str],
-    built: BuiltTasks | None,
+    is_resumed: bool = False,
 ) -> int:
     """Print the outputs of a map as its tasks finish, and return its exit code.
 
     Afterwards the tasks in `keys` count as waited for by the shell, and the jobs with
-    these `labels` as collected. The first is the map's own. `built` is None if the call
-    was resumed after an update.
+    these `labels` as collected. The first is the map's own. A call `is_resumed` after
+    an update.
     """
     job = Label(labels[0])
     name = job.name
-    is_resumed = built is None
     summary = Summary(
         call, call.bookmark.start.jobs if is_resumed else [job], is_map=True
     )
