@@ -146,11 +146,11 @@ def ways_described(ways: Mapping[str, Way], is_plain: bool) -> Iterator[str]:
             yield f"would run on {listed(names, NAMES_SHOWN)} {how}"
 
 
-def dry_run(reply: ChosenInputs, commands: Iterable[tuple[int, str]]) -> Iterator[str]:
-    """Yield the commands of some rows, with the files that go ahead as comments."""
+def dry_run(reply: ChosenInputs, commands: Iterable[str]) -> Iterator[str]:
+    """Yield the command of each row, with the files that go ahead as comments."""
     shared = set(reply.shared.paths)
     yield from _comments(reply.shared.paths, reply.shared.omitted)
-    for row, command in commands:
+    for row, command in enumerate(commands):
         yield command + "\n"
         part = reply.parts[reply.indexes[row]]
         yield from _comments([p for p in part.paths if p not in shared], part.omitted)

@@ -82,14 +82,13 @@ async def map_(call: Call) -> int:
             call, options, prepared.values, continuation, prefix
         )
         del earlier, sweep, prepared
-        places = range(len(built.tasks))
-        if places:
+        if built.tasks:
             await announce(call, built)
             pipepart.announce_pieces(call, built.tasks)
         if "--dry-run" in options:
-            await print_dry_run(call, built, places)
+            await print_dry_run(call, built)
             return 0
-        if places and "--no-wait" in options:
+        if built.tasks and "--no-wait" in options:
             announce_left_out(call, built, Label(label).name)
         is_leaving = any(each in options for each in ("--notify", "--no-wait", "--at"))
         with earlier_jobs.attending(call), _staying(call, label, not is_leaving):

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Iterable
-
 from commands.adding.options import Options
 from commands.following import reasons
 from commands.following.causes import SIDE_BY_SIDE_ADVICE
@@ -14,7 +12,6 @@ from commands.submit import building, machine_check, values
 from commands.submit.building import BuiltTasks
 from node.remembered import Remembered
 from node.view.places import is_nodes
-from records.needs import NO_NEEDS
 from records.record import NewTask, Record, State
 from records.submitter import SIDE_BY_SIDE
 from records.ways import Way, asks_for_nodes_programs
@@ -33,7 +30,7 @@ async def build_single(call: Call, options: Options) -> BuiltTasks | None:
         built = built._replace(summary="")
     await announce(call, built)
     if "--dry-run" in options:
-        await print_dry_run(call, built, [0])
+        await print_dry_run(call, built)
         return None
     label = building.label_for(call, options.name)
     return built._replace(tasks=[built.tasks[0]._replace(label=label)])
@@ -60,7 +57,7 @@ def _is_routine(call: Call, built: BuiltTasks) -> bool:
 
 async def announce(call: Call, built: BuiltTasks) -> None:
     """Say what is sent, and what keeps other machines from the tasks."""
-    needs = built.tasks[0].needs if built.tasks else NO_NEEDS
+    needs = built.tasks[0].needs
     submitter = needs.submitter
     if submitter is None or not submitter.direct:
         _announce_inputs(call, built)
@@ -99,19 +96,14 @@ def announce_left_out(call: Call, built: BuiltTasks, job: str) -> None:
 
 def _announce_inputs(call: Call, built: BuiltTasks) -> None:
     if not built.is_portion:
-        _say(call, built.summary)
-        _say(call, report.copy_note(built.reply.copies))
+        call.err(built.summary)
+        call.err(report.copy_note(built.reply.copies))
     elif built.reply.copies.in_place_bytes:  # growing.py gives the figures.
         call.err("the inputs are read in place; leave them alone until the job ends")
 
 
-def _say(call: Call, message: str) -> None:
-    if message:
-        call.err(message)
-
-
-async def print_dry_run(call: Call, built: BuiltTasks, places: Iterable[int]) -> None:
-    """Print the ways in which some of the tasks would run, their commands and files."""
+async def print_dry_run(call: Call, built: BuiltTasks) -> None:
+    """Print the ways in which the tasks would run, their commands and files."""
     ways = {}
     if built.tasks:
         ways = await machine_check.able_ways(call, built.tasks[0].needs)
@@ -122,5 +114,5 @@ async def print_dry_run(call: Call, built: BuiltTasks, places: Iterable[int]) ->
     def command_of(task: NewTask) -> str:
         return task.needs.typed if is_typed and task.needs.typed else task.command
 
-    commands = ((place, command_of(built.tasks[place])) for place in places)
+    commands = map(command_of, built.tasks)
     await call.print_all(report.dry_run(built.chosen, commands))
