@@ -28,7 +28,6 @@ from commands.inputs.portions import portions_of, with_disks
 from commands.inputs.surveying import ROWS_TRIED, survey_of
 from commands.port.remote_work import Json, SiteUnreachable, WorkSite
 from commands.port.wording import quoted
-from commands.software.survey import Shell
 from leoronic.shared.file_choice import Omission, Reason
 from leoronic.shared.tree import Tree, view_root
 from node.errors import FileChanged
@@ -209,11 +208,7 @@ def plan_for(
     has_view = request.can_mount and site.serves_views and not request.no_send
     has_view &= request.trusts_views and tree.top != "/" and not view_root(tree.top)
     if has_view and request.shell is not None:
-        environ = {
-            **site.environ,
-            **Shell(*request.shell).variables,
-            **request.variables,
-        }
+        environ = request.environ(site)
         programs = compilers.programs_if_compiling(request.commands[0])
         if programs and all(find_program(name, environ) for name in programs):
             plan = FilePlan(request, tree, has_views=True, is_lean=True)

@@ -11,7 +11,7 @@ from commands.bash.mentions import Extent, Mention
 from commands.inputs import own_logs
 from commands.inputs.choosing import tree_of
 from commands.inputs.input_request import InputRequest, ReceiptTerms
-from commands.inputs.promising import environ_of, variables_read
+from commands.inputs.promising import variables_read
 from commands.inputs.row_paths import RowPaths, mentions_of_map, values_as_paths
 from commands.inputs.spelled_paths import Speller, own_program
 from commands.port.remote_work import Json, WorkSite
@@ -68,9 +68,8 @@ class _JudgedRows:
         tree = tree_of(site, request)
         self.disk = DiskLooks(tree.top, store_at(site.receipts))
         self.line = line_of(tree.top, terms.line)
-        self._environ = environ_of(site, request)
-        home = self._environ.get("HOME") or os.path.expanduser("~")
-        self._speller = Speller(tree, home)
+        self._environ = request.environ(site)
+        self._speller = Speller(tree, self._environ)
         is_parsed = request.is_map and not request.no_send
         self.shared: Sequence[Mention] = ()
         self._paths: RowPaths | None = None

@@ -6,7 +6,7 @@ from typing import Mapping, Sequence
 
 from commands.bash.placeholders import RowKind, shown_values
 from commands.inputs.copy_plan import Copying, CopyPlan
-from commands.port.remote_work import Json
+from commands.port.remote_work import Json, WorkSite
 from commands.software.survey import Shell
 from leoronic.shared.file_choice import Omission, Reason
 from node.contents.manifest import NUMBER_MAX
@@ -81,10 +81,14 @@ class InputRequest(NamedTuple):
         """The indexes of the rows for which files are chosen."""
         return range(len(self.rows)) if self.only is None else self.only
 
+    def environ(self, site: WorkSite) -> dict[str, str]:
+        """Return the variables of the tasks, as they would be on this node."""
+        return {**site.environ, **Shell(*self.shell or ()).variables, **self.variables}
+
     def known_variables(self) -> dict[str, str]:
         """Return the variables with which the command's words are expanded."""
         shell = Shell(*self.shell or ())
-        exported = shell.variables if shell.sends_variables else {}
+        exported = shell.sent
         names = (name for name in shell.referred if not OF_ONE_MACHINE.fullmatch(name))
         return {**{n: exported[n] for n in names if n in exported}, **self.variables}
 

@@ -9,7 +9,6 @@ same, and their receipts prove nothing.
 from __future__ import annotations
 
 import glob
-import os
 import re
 from contextlib import suppress
 from typing import Iterable, Mapping, Sequence
@@ -60,21 +59,12 @@ class _Spelled(NamedTuple):
     outputs: list[str]
 
 
-def environ_of(site: WorkSite, request: InputRequest) -> dict[str, str]:
-    """Return the variables of a request's tasks."""
-    return {
-        **site.environ,
-        **Shell(*request.shell or ()).variables,
-        **request.variables,
-    }
-
-
 def variables_read(
     site: WorkSite, request: InputRequest, names: Iterable[str]
 ) -> dict[str, str]:
     """Return a hash of each variable that the line reads, and of some others."""
     shell = Shell(*request.shell or ())
-    values = dict(shell.variables if shell.sends_variables else {})
+    values = dict(shell.sent)
     staying = HomeVariables(site.state).read(shell.staying) if shell.staying else None
     if staying is not None:
         values.update((name, staying.values[name]) for name in staying.secrets)
@@ -109,10 +99,8 @@ class Promiser:
         self._line = line_of(tree.top, self._terms.line)
         self._added_ns = added_ns
         self._is_past = is_past
-        self._environ = environ_of(site, request)
-        self._speller = Speller(
-            tree, self._environ.get("HOME") or os.path.expanduser("~")
-        )
+        self._environ = request.environ(site)
+        self._speller = Speller(tree, self._environ)
         self._proofs: Mapping[str, str] = {}  # the digests of stored files, by path
         self._searched: set[str] = set()
         self._room = WALKED_MAX

@@ -32,11 +32,11 @@ _PATH_IN_CODE = re.compile(
 
 
 class Speller:
-    """Spells the words of one directory's lines. `home` is what ~ stands for."""
+    """Spells the words of one directory's lines. ~ is the HOME of `environ`."""
 
-    def __init__(self, tree: Tree, home: str) -> None:
+    def __init__(self, tree: Tree, environ: Mapping[str, str]) -> None:
         self._tree = tree
-        self._home = home.rstrip("/")
+        self._home = (environ.get("HOME") or os.path.expanduser("~")).rstrip("/")
 
     def spell(self, mention: Mention) -> str:
         """Return a mention's path or pattern, or '' if it can be no input."""

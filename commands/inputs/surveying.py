@@ -50,7 +50,7 @@ def survey_of(
     stores = not request.is_dry_run
     surveyor = Surveyor(site, tree, shell, given, _whole_paths(parts[:2]))
     survey = surveyor.survey(request.commands, code, stores)
-    environ = {**site.environ, **shell.variables, **given}
+    environ = request.environ(site)
     if request.no_send:
         survey = _with_secrets(survey, site, request, plan, code, environ)
         return survey._replace(submitter=survey.submitter._replace(serves_views=False))

@@ -75,6 +75,11 @@ class Shell(NamedTuple):
     sends_variables: bool = True
     staying: str = ""  # see Submitter
 
+    @property
+    def sent(self) -> Mapping[str, str]:
+        """The variables that the tasks get."""
+        return self.variables if self.sends_variables else {}
+
 
 class Survey(NamedTuple):
     """What the caller's machine has of all that a call needs."""
@@ -294,7 +299,7 @@ class Surveyor:
 
     def _referred(self, names: Iterable[str]) -> dict[str, str]:
         """Return those of the variables that the tasks have from the caller."""
-        variables = self._shell.variables if self._shell.sends_variables else {}
+        variables = self._shell.sent
         return {
             name: variables[name]
             for name in names
@@ -304,7 +309,7 @@ class Surveyor:
 
     def _variables_data(self, referred: Collection[str]) -> bytes:
         """Return the variables as a content, or b'' if the tasks get none."""
-        values = self._shell.variables if self._shell.sends_variables else {}
+        values = self._shell.sent
         paths = values.keys() & {*referred, *MODULE_PATHS}
         moved = {name: self._redirected(values[name]) for name in paths}
         moved = {name: text for name, text in moved.items() if text != values[name]}
