@@ -22,12 +22,12 @@ ASK = 'source "$0" && leoronic__ask "$@"'
 BASH = ("bash", "--norc", "-pc")  # What ~/.bashrc or BASH_ENV prints is not an answer.
 
 
-def ask(*words: str, folder: str = program.FOLDER, home: str = "") -> str:
+def ask(*words: str, home: str = "") -> str:
     """Call a verb and return its output. Raise its message as a CommandError.
 
     `home` is the state directory of the node to ask, if this machine has several.
     """
-    utilities = os.path.join(folder, "leoronic_utilities")
+    utilities = os.path.join(program.FOLDER, "leoronic_utilities")
     command = [*BASH, ASK, utilities, *words]
     environ = {**os.environ, advice.VARIABLE: SPELLING}
     environ.update({"LEORONIC_HOME": home} if home else {})
@@ -38,16 +38,14 @@ def ask(*words: str, folder: str = program.FOLDER, home: str = "") -> str:
     raise (Unreachable if done.returncode == Unreachable.code else Refused)(message)
 
 
-def ask_rows(*words: str, folder: str = program.FOLDER) -> list[Mapping[str, str]]:
+def ask_rows(*words: str) -> list[Mapping[str, str]]:
     """Call a verb that prints a JSON list of objects."""
-    return cast("list[Mapping[str, str]]", json.loads(ask(*words, folder=folder)))
+    return cast("list[Mapping[str, str]]", json.loads(ask(*words)))
 
 
-def present_nodes(
-    folder: str = program.FOLDER, home: str = ""
-) -> list[Mapping[str, str]]:
+def present_nodes(home: str = "") -> list[Mapping[str, str]]:
     """Return the rows of `leoronic nodes` for the nodes that are connected."""
-    rows = json.loads(ask("nodes", "--json", folder=folder, home=home))
+    rows = json.loads(ask("nodes", "--json", home=home))
     return [row for row in rows if row["state"] not in ("suspect", "lost")]
 
 
