@@ -25,7 +25,6 @@ class NodeOutcome(NamedTuple):
 
     name: str
     problem: str  # '' if it runs that version now
-    has_stopped: bool = True  # False if it refused the version and kept running
     is_back: bool = True
 
 
@@ -46,7 +45,7 @@ def roll_out(archive: bytes, return_s: float) -> Iterator[NodeOutcome]:
         nodes = client.ask_rows("update_start", f"{temporary}/archive")
     for row in nodes:
         if row["problem"]:
-            yield NodeOutcome(row["name"], row["problem"], has_stopped=False)
+            yield NodeOutcome(row["name"], row["problem"])
     restarting = {row["ticket"]: row["name"] for row in nodes if not row["problem"]}
     yield from _outcomes(restarting, addresses, int(config["LEORONIC_PORT"]), return_s)
 
