@@ -49,6 +49,12 @@ def present_nodes(home: str = "") -> list[Mapping[str, str]]:
     return [row for row in rows if row["state"] not in ("suspect", "lost")]
 
 
+def running_settings(home: str = "") -> dict[str, str]:
+    """Return the settings of this machine's node, as `leoronic config` shows them."""
+    rows = json.loads(ask("config", "--json", home=home))
+    return {row["name"]: row["value"] for row in rows}
+
+
 def identity(home: str = "") -> NodeIdentity:
     """Ask this machine's node who it is."""
     return cast("NodeIdentity", json.loads(ask("identity", home=home)))

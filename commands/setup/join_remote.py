@@ -152,7 +152,7 @@ def _has_our_node(invitation: Invitation) -> bool:
     if invitation.meet(MEETING_S):
         return True
     with suppress(CommandError, OSError):  # It does not say who it is.
-        settings = remote_home.running_settings()
+        settings = client.running_settings()
         has_our_port = settings["LEORONIC_PORT"] == invitation.port
         if has_our_port and _is_our_cookie(settings["LEORONIC_COOKIE_FILE"]):
             invitation.give_up(invitation.whereabouts_of_node())

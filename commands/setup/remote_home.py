@@ -104,7 +104,7 @@ class Invitation(NamedTuple):
 
     def whereabouts_of_node(self, home: str = "") -> meeting.NetworkPosition:
         """The same for a running node."""
-        address = running_settings(home)["LEORONIC_ADDRESS"]
+        address = client.running_settings(home)["LEORONIC_ADDRESS"]
         is_ghost = client.identity(home)["is_ghost"]
         return self.whereabouts(is_ghost, address if is_unicast(address) else "")
 
@@ -154,12 +154,6 @@ def is_running(home: str = "") -> bool:
     except CommandError:
         return False
     return True
-
-
-def running_settings(home: str = "") -> dict[str, str]:
-    """Return the settings of this machine's node, as `leoronic config` shows them."""
-    rows = json.loads(client.ask("config", "--json", home=home))
-    return {row["name"]: row["value"] for row in rows}
 
 
 def await_answer(home: str) -> bool:

@@ -34,7 +34,7 @@ def roll_out(archive: bytes, return_s: float) -> Iterator[NodeOutcome]:
     A node gets `return_s` from the last sign that it is trying the version. A call
     blocks while this machine's node restarts, and that time does not count.
     """
-    config = {row["name"]: row["value"] for row in client.ask_rows("config", "--json")}
+    config = client.running_settings()
     addresses = {row["name"]: row["address"] for row in client.present_nodes()}
     with tempfile.TemporaryDirectory(prefix="leoronic-update-") as temporary:
         try:

@@ -79,7 +79,7 @@ def invite() -> tuple[Invitation, bytes]:
     """Return how other machines find this cluster, and its cookie."""
     if not shutil.which("ssh"):
         raise Refused("ssh is not installed. On Debian: apt install openssh-client")
-    config = {row["name"]: row["value"] for row in client.ask_rows("config", "--json")}
+    config = client.running_settings()
     peers = [n["address"] for n in client.present_nodes() if n["role"] == "comrade"]
     peers = json.loads(client.ask("dialable")) or peers
     port = config["LEORONIC_PORT"]

@@ -24,9 +24,10 @@ class RestartingNodes:
     def present_nodes(self):
         return []
 
+    def running_settings(self):
+        return {"LEORONIC_PORT": "1"}
+
     def ask_rows(self, verb, *_):
-        if verb == "config":
-            return [{"name": "LEORONIC_PORT", "value": "1"}]
         names = list(self._back_at)
         if verb == "update_status":
             self.now = max(self.now, self._back_at["laptop"]) + self._call_s
