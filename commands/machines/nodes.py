@@ -104,7 +104,7 @@ async def nodes(call: Call) -> None:
             row["no_view"] = JSON_REASONS.get(row["no_view"], row["no_view"])
         await call.print_all([json.dumps(rows) + "\n"])
         return
-    heading, entries = table(call.core, call.width, has_ways=True)
+    heading, entries = table(call.core, call.width)
     for line in chain([heading], *entries):
         call.line(line)
     if not call.width:
@@ -116,9 +116,7 @@ async def nodes(call: Call) -> None:
         call.err(f"{address} is not a node of this cluster: {why}")
 
 
-def table(
-    core: Core, width: int, has_ways: bool = False
-) -> tuple[str, list[list[str]]]:
+def table(core: Core, width: int) -> tuple[str, list[list[str]]]:
     """Format the nodes. Return the headings, and the lines of each node.
 
     On a terminal, a node that is paused or has no views gets a line with the reason.
@@ -138,10 +136,10 @@ def table(
             if row["paused"] == BY_USER and len(advised) <= width:
                 note = advised
             entry.append(cut(printable(note), width))
-        if width and has_ways and row["resources"]:
+        if width and row["resources"]:
             counts = (f"{name}={count}" for name, count in row["resources"].items())
             entry.append(cut("  resources: " + " ".join(counts), width))
-        if width and has_ways and row["no_view"]:
+        if width and row["no_view"]:
             note = f"  cannot use your programs: {row['no_view']}"
             entry.append(cut(printable(note), width))
     return layout.heading, entries
