@@ -47,7 +47,6 @@ class JobTimes:
         self._took: dict[str, array[float]] = {}  # of the successes, by machine
         self._failed_s = array("d")
         self._starts, self._ends = array("d"), array("d")  # of the runs at home
-        self._machines: set[str] = set()
 
     def machine_of(self, record: Record) -> str:
         """Return where a task ran. A namesake's arrival changes a machine's name."""
@@ -65,7 +64,6 @@ class JobTimes:
         took = run.get("took", end - at)
         span = self._spans.get((record.added, machine), (at, end))
         self._spans[record.added, machine] = min(span[0], at), max(span[1], end)
-        self._machines.add(machine)
         if record.state is State.DONE:
             own_s = max(took - run.get("waited", 0.0), 0.001)
             self._took.setdefault(machine, array("d")).append(own_s)
@@ -104,7 +102,7 @@ class JobTimes:
     def _comparison(self, seconds: float) -> str:
         home = self.home
         own = self._took.get(home, array("d"))
-        if self._machines == {home}:
+        if {machine for _, machine in self._spans} == {home}:
             return f"{home} alone did all of it, so the cluster did not help"
         if not _is_enough(own, sum(map(len, self._took.values()))):
             return f"too few tasks ran on {home} to compare it with the cluster"
