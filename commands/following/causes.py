@@ -67,12 +67,13 @@ async def _examples(call: Call, group: TaskList) -> list[Record]:
     for record in group:
         detail = reasons.detail(record)
         kinds.setdefault((detail.get("node"), bool(evidence_in(detail).sign)), record)
-        largest = max(largest, record, key=_peak)
+        largest = max(largest, record, key=peak_of)
         await call.checkpoint()
     return [*kinds.values(), largest]
 
 
-def _peak(record: Record) -> int:
+def peak_of(record: Record) -> int:
+    """Return the most memory that a task has used, or 0 if that is unknown."""
     return reasons.detail(record).get("peak", 0)
 
 
@@ -102,7 +103,7 @@ def machines_of(records: Sequence[Record]) -> list[str]:
 
 def example_of(group: Sequence[Record]) -> Record:
     """Return the first of some like failures, or the largest if memory ran out."""
-    largest = max(group, key=_peak)
+    largest = max(group, key=peak_of)
     is_memory = classify(reasons.cause(largest)) is CauseKind.OUT_OF_MEMORY
     return largest if is_memory else group[0]
 

@@ -7,6 +7,7 @@ from collections import Counter
 
 from cluster.scheduling.jobs.halting import is_halted
 from commands.following import causes, lookup, reasons
+from commands.following.causes import peak_of
 from commands.following.lookup import values_of
 from commands.overview.job_explanation import notes_on
 from commands.overview.job_times import JobTimes
@@ -32,7 +33,9 @@ class LikeTasks:
         """Count one more."""
         self.count += 1
         node = reasons.detail(record).get("node", "")
-        self._examples[node] = max(self._examples.get(node, record), record, key=_peak)
+        self._examples[node] = max(
+            self._examples.get(node, record), record, key=peak_of
+        )
 
     @property
     def examples(self) -> list[Record]:
@@ -110,13 +113,9 @@ class JobOutcome:
                 self.extremes, key=lambda x: reasons.detail(x).get("took", 0)
             )
             waiter = max(by_time, key=lambda x: reasons.detail(x).get("waited", 0))
-            self.extremes = [by_time[0], by_time[-1], waiter, max(by_time, key=_peak)]
+            self.extremes = [by_time[0], by_time[-1], waiter, max(by_time, key=peak_of)]
 
 
 def _remember(texts: dict[str, None], text: str) -> None:
     if text and len(texts) < KINDS_MAX:
         texts[text] = None
-
-
-def _peak(record: Record) -> int:
-    return reasons.detail(record).get("peak", 0)
