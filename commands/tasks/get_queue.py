@@ -130,22 +130,12 @@ async def _needing_attention(
     call: Call, heads: list[tuple[int, str, State]]
 ) -> tuple[list[str], str]:
     failed = {key for _, key, state in heads if state is State.FAILED}
-    ages = {key: order for order, key, _ in heads}
-    retried = failed & superseded(call.core, ages).keys()
+    newest = set(lookup.newest_tries(call, failed).keys)
+    retried = {key for key in failed - newest if key in call.core.queue.records}
     undelivered = {record.key for record in await load_undelivered(call)}
     shown = (failed - retried) | undelivered
     note = f".. and {len(retried)} retried: leoronic_get_queue all" if retried else ""
     return [key for _, key, _ in heads if key in shown], note
-
-
-def superseded(core: Core, ages: dict[str, int]) -> dict[str, str]:
-    """Map each earlier try to its task's newest, given the order of every record."""
-    newest = {}
-    for root, retries in core.queue.tries.items():
-        tries = sorted((ages[key], key) for key in (root, *retries) if key in ages)
-        for _, key in tries[:-1]:
-            newest[key] = tries[-1][1]
-    return newest
 
 
 async def load_undelivered(call: Call) -> list[Record]:
