@@ -107,14 +107,8 @@ def _all_tries(core: Core, matches: list[Match]) -> tuple[list[str], set[str]]:
 
 async def _without_unread(call: Call, keys: list[str]) -> list[str]:
     """Leave out the finished tasks that a command has yet to print, and say so."""
-    unread = await unread_tasks(call)
-    kept = {
-        key for key in unread.intersection(keys) if not lookup.is_open(call.core, key)
-    }
-    if kept:
-        why = "because a running command has yet to print the output"
-        call.err(f"kept {counted(len(kept))}, {why}")
-    return [key for key in keys if key not in kept]
+    why = "a running command has yet to print the output"
+    return _without(call, keys, await unread_tasks(call), why)
 
 
 async def _without_watched(call: Call, keys: list[str]) -> list[str]:
@@ -125,11 +119,13 @@ async def _without_watched(call: Call, keys: list[str]) -> list[str]:
         answer = await call.role.streams.ask(comrade, Service.WATCHED, ANSWER_S)
         for job in answer.get("jobs", ()):
             watched.update(core.queue.labels.get(job) or core.scheduler.tries_of([job]))
-    kept = {key for key in watched.intersection(keys) if not lookup.is_open(core, key)}
+    return _without(call, keys, watched, "a --notify command is still to run")
+
+
+def _without(call: Call, keys: list[str], needed: set[str], why: str) -> list[str]:
+    kept = {k for k in needed.intersection(keys) if not lookup.is_open(call.core, k)}
     if kept:
-        call.err(
-            f"kept {counted(len(kept))}, because a --notify command is still to run"
-        )
+        call.err(f"kept {counted(len(kept))}, because {why}")
     return [key for key in keys if key not in kept]
 
 
