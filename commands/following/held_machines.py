@@ -8,6 +8,7 @@ from cluster.scheduling.jobs.streaks import DOUBT_S
 from cluster.scheduling.rules.eligibility import FAILING
 from cluster.scheduling.rules.pairing import Pairing
 from commands.following import reasons
+from commands.following.awaited_disks import job_word
 from commands.port.wording import listed
 from records.record import Record
 
@@ -52,9 +53,7 @@ class HeldMachines:
                 names = {worker.name for worker in reasons.left_out(self._core, record)}
                 if names - self._reported:
                     self._reported |= names
-                    yield left_out_message(
-                        sorted(names), record.label.name or record.shown
-                    )
+                    yield left_out_message(sorted(names), job_word(record))
 
 
 def left_out_message(names: Sequence[str], job: str) -> str:
