@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Iterable, Mapping
+from typing import Awaitable, Callable, Iterable, Mapping, TypeVar
 
 from commands.port.call import Call
 from node.futures import LoopFuture, spawn
@@ -12,29 +12,36 @@ NODES_ASKED_MAX = 64
 ANSWER_S = 1.0  # A slower node is shown without its load.
 
 Answer = Mapping[str, object]
+T = TypeVar("T")
+
+
+async def on_each(
+    nodes: list[str], work: Callable[[str], Awaitable[T]]
+) -> dict[str, T]:
+    """Do some work for all nodes at the same time, and return each result."""
+    results: dict[str, LoopFuture[T]] = {node_id: LoopFuture() for node_id in nodes}
+
+    async def run(node_id: str) -> None:
+        try:
+            results[node_id].resolve(await work(node_id))
+        except Exception as error:
+            results[node_id].fail(error)
+
+    for node_id in nodes:
+        spawn(run(node_id))
+    return {node_id: await result for node_id, result in results.items()}
 
 
 async def ask_nodes(
     call: Call, node_ids: Iterable[str], service: Service, **args: object
 ) -> dict[str, Answer]:
     """Ask nodes side by side, and return the answers that came in time."""
-    answers: dict[str, Answer] = {}
 
-    async def ask(node_id: str, done: LoopFuture[None]) -> None:
-        try:
-            answer = await call.role.streams.ask(node_id, service, ANSWER_S, **args)
-            if answer:
-                answers[node_id] = answer
-        finally:
-            done.settle()
+    async def ask(node_id: str) -> Answer:
+        return await call.role.streams.ask(node_id, service, ANSWER_S, **args)
 
-    asked = list(node_ids)[:NODES_ASKED_MAX]
-    pending: list[LoopFuture[None]] = [LoopFuture() for _ in asked]
-    for node_id, done in zip(asked, pending):
-        spawn(ask(node_id, done))
-    for done in pending:
-        await done
-    return answers
+    answers = await on_each(list(node_ids)[:NODES_ASKED_MAX], ask)
+    return {node_id: answer for node_id, answer in answers.items() if answer}
 
 
 async def task_memory(call: Call) -> dict[str, int]:

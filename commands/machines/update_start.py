@@ -8,16 +8,14 @@ from __future__ import annotations
 
 import json
 import os
-from typing import Awaitable, Callable, Mapping, TypeVar
+from typing import Mapping
 
+from commands.machines.live import on_each
 from commands.machines.nodes import node_rows
 from commands.port.call import Call
 from node import program, wire
-from node.futures import LoopFuture, spawn
 from node.links.services import Service
 from records.node_properties import is_managed
-
-T = TypeVar("T")
 
 STORE_S = 60.0  # of silence
 ANSWER_S = 5.0
@@ -48,9 +46,9 @@ async def update_start(call: Call) -> None:
         answer = await _ask(call, node_id, "restart", tickets[node_id])
         return "" if answer else "it did not confirm the restart"
 
-    problems = await _on_each(list(nodes), store)
+    problems = await on_each(list(nodes), store)
     # Restart all together: if the protocol changes, the cluster is split meanwhile.
-    problems.update(await _on_each([i for i in nodes if not problems[i]], restart))
+    problems.update(await on_each([i for i in nodes if not problems[i]], restart))
     rows = [
         {"name": row["name"], "ticket": tickets[i], "problem": problems[i]}
         for i, row in nodes.items()
@@ -64,7 +62,7 @@ async def update_status(call: Call) -> None:
     async def status(node_id: str) -> Mapping[str, object]:
         return await _ask(call, node_id, "status", "")
 
-    answers = await _on_each(list(node_rows(call.core)), status)
+    answers = await on_each(list(node_rows(call.core)), status)
     await call.print_all([json.dumps([row for row in answers.values() if row]) + "\n"])
 
 
@@ -73,20 +71,3 @@ async def _ask(call: Call, node: str, action: str, ticket: str) -> Mapping[str, 
     return await streams.ask(
         node, Service.UPDATE, ANSWER_S, action=action, ticket=ticket
     )
-
-
-async def _on_each(
-    nodes: list[str], work: Callable[[str], Awaitable[T]]
-) -> dict[str, T]:
-    """Do some work for all nodes at the same time, and return each result."""
-    results: dict[str, LoopFuture[T]] = {node_id: LoopFuture() for node_id in nodes}
-
-    async def run(node_id: str) -> None:
-        try:
-            results[node_id].resolve(await work(node_id))
-        except Exception as error:
-            results[node_id].fail(error)
-
-    for node_id in nodes:
-        spawn(run(node_id))
-    return {node_id: await result for node_id, result in results.items()}
