@@ -62,7 +62,7 @@ class Output:
         """Return whether `write` can take this piece without touching a disk."""
         return self.size + len(piece) <= SMALL_OUTPUT_BYTES
 
-    def write(self, piece: bytes, may_cut: bool = True) -> None:
+    def write(self, piece: bytes) -> None:
         """Append a piece. An output that fills half the disk loses its middle."""
         if self.sought and self.sought in self._tail + piece:
             self.has_sought = True
@@ -73,7 +73,7 @@ class Output:
             self._store.eviction.make_room(KEPT_BYTES, FETCHED_S)
             with open(self.path, "r+b" if self.is_large else "wb") as file:
                 limit = max(2 * KEPT_BYTES, free_bytes(self.path))
-                if file.seek(0, os.SEEK_END) > limit and may_cut:
+                if file.seek(0, os.SEEK_END) > limit:
                     file.seek(file.truncate(KEPT_BYTES))
                     self.dropped = self.size - KEPT_BYTES
                     file.write(CUT % self.dropped)

@@ -27,7 +27,6 @@ from node.workspace.turns import MANY_PATHS
 from records.needs import Layer
 from records.record import Record
 from records.submitter import DIRECTORY_NAME
-from records.ways import Way
 
 
 def _split(record: Record) -> tuple[str, Sequence[Layer]]:
@@ -95,7 +94,7 @@ class InputLayers:
 
     @classmethod
     def if_suitable(
-        cls, directory: RunDirectory, job: KnownJob, way: Way, tasks: Sequence[Record]
+        cls, directory: RunDirectory, job: KnownJob, tasks: Sequence[Record]
     ) -> InputLayers | None:
         """Return layers for the first of some tasks, and those that can share them."""
         submitter = tasks[0].needs.submitter

@@ -60,7 +60,7 @@ class Judge:
         """
         quick = batch.quick
         batch.quick = []
-        endings = [self._quick_ending(batch, run, end) for run, end in quick]
+        endings = [self._quick_ending(run, end) for run, end in quick]
         if last is not None:
             endings.append(await self._last_ending(batch, last))
         if not endings:
@@ -82,7 +82,7 @@ class Judge:
 
     # --- before the files are collected -----------------------------------------------
 
-    def _quick_ending(self, batch: RunBatch, run: LocalRun, end: QuickEnd) -> EndingRun:
+    def _quick_ending(self, run: LocalRun, end: QuickEnd) -> EndingRun:
         cause = run.capture.errors.last_line() if end.exit else ""
         finished_at = end.at + end.took_s
         ended = Ended(

@@ -185,7 +185,7 @@ class ViewWay:
         tasks = [self._record, *takewhile(partial(may_follow, self._record), others)]
         directory.slot.disks.hold_around(job.index.scope.directory)
         if received is None:
-            self._layers = InputLayers.if_suitable(directory, job, self._way, tasks)
+            self._layers = InputLayers.if_suitable(directory, job, tasks)
         if self._layers is not None:
             return Layout()
         layout = directory.lay_out(received)

@@ -9,7 +9,6 @@ import os
 from contextlib import suppress
 from functools import lru_cache
 from hashlib import sha256
-from typing import Mapping
 
 from leoronic.shared.file_status import stamp_of
 from node.kernel.mounts import boot_id, mount_sources
@@ -58,7 +57,7 @@ def packages(home: str) -> str:
     return _hash_of((sizes, place_of(f"{home}/.local/lib")))
 
 
-def place_of(path: str, sources: Mapping[str, str] | None = None) -> str:
+def place_of(path: str) -> str:
     """Return a text for the very file or folder at a path, or ''.
 
     A file server shows the same inode to all its clients. A cloned disk has it too, so
@@ -68,7 +67,7 @@ def place_of(path: str, sources: Mapping[str, str] | None = None) -> str:
         inode = os.stat(path).st_ino
     except OSError:
         return ""
-    sources = sources or mount_sources()
+    sources = mount_sources()
     point = os.path.realpath(path)
     while point not in sources and point != "/":
         point = os.path.dirname(point)

@@ -172,7 +172,6 @@ class UntraceAnnouncement(TypedDict):
 
     do: Literal["untrace"]  # novm
     job: str
-    directory: str  # as in TraceRequest
 
 
 class PackAnnouncement(TypedDict):

@@ -71,9 +71,7 @@ class TraceMaker:
         finally:
             self.is_busy = False
             self._waiting = {}
-            self._server.send(
-                {"do": "untrace", "job": self._key, "directory": self._directory}
-            )
+            self._server.send({"do": "untrace", "job": self._key})
 
     async def _step(self, record: Record) -> None:
         base = self._queries.trace_of(record, self._latest)
