@@ -213,7 +213,7 @@ class Sandbox:
         run_key: str,
         record: Record,
         attempt: int,
-        units: Mapping[str, Sequence[int]] | None = None,
+        units: Mapping[str, Sequence[int]],
     ) -> None:
         """Start a run, which has these indices of the counted resources."""
         on_write = self.disks.inspect_later  # to notice if the disk hangs
@@ -224,7 +224,7 @@ class Sandbox:
         run = LocalRun(run_key, record, capture)
         key = record.range_of(run_key)
         run.attempt = attempt
-        run.units = units or {}
+        run.units = units
         known = self._ranges.get(key)
         if known is not None and not known.is_open:
             self._listener.on_unstarted(run_key)

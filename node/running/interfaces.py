@@ -80,7 +80,7 @@ class ViewEntry(NamedTuple):
     overlays: list[str]  # their final mount points; empty if renames are not filtered
     watched: list[str]  # the folders in which it is noticed that a file is opened
     way: Way
-    undoing: Undoing | None = None  # if further tasks follow
+    undoing: Undoing  # used if further tasks follow
     sealing: Sealing | None = None
 
 

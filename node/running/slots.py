@@ -122,7 +122,7 @@ class Slot:
             seal = None if sealing is None else (sealing.modules, sealing.plan)
             view = *task.view[:6], seal  # marshal accepts only plain tuples.
             if task.followers:
-                batch = is_merged, *(task.view.undoing or ())
+                batch = is_merged, *task.view.undoing
         self.quick_ends = []
         self.binding = self.binding if task.binding == UNBOUND else task.binding
         watching = WATCHING if any(inputs) or (task.view and task.view.watched) else []

@@ -28,7 +28,7 @@ class LackWatch:
     """A LackRecorder that calls `on_lack` at the first lack."""
 
     def __init__(
-        self, on_lack: Callable[[], None], must_wait: Callable[[], bool] = bool
+        self, on_lack: Callable[[], None], must_wait: Callable[[], bool]
     ) -> None:
         self.must_wait = must_wait
         self.void: Void | None = None

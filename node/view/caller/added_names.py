@@ -150,7 +150,7 @@ class AddedNames:
     def __init__(self, state: str) -> None:
         self._folder = f"{state}/views/names"
 
-    def store(self, names: NamesByFolder, directory: str = "") -> str:
+    def store(self, names: NamesByFolder, directory: str) -> str:
         """Store some, and return their key. Raises OSError."""
         key, base = _bases.get(directory) or ("", {})
         news = {
@@ -162,8 +162,7 @@ class AddedNames:
                 gone = dict.fromkeys(sorted(base.keys() - names.keys()))
                 return f"{key} {self._write({**news, **gone})}" if news or gone else key
         key = self._write(names)
-        if directory:
-            _bases.put(directory, None, (key, names), _count(names))
+        _bases.put(directory, None, (key, names), _count(names))
         return key
 
     def _write(self, names: Mapping[str, object]) -> str:

@@ -44,7 +44,7 @@ class Exposure:
     """
 
     def __init__(
-        self, scope: Scope, own: Sequence[str], relayed: Sequence[str] = ()
+        self, scope: Scope, own: Sequence[str], relayed: Sequence[str]
     ) -> None:
         consent = scope.consent or Consent(ignores_modes=True)  # Its umask is unknown.
         self.credentials = credentials_around(scope.directory, scope.home)

@@ -100,7 +100,7 @@ class Box(Told):
         record.command, record.needs = command, Needs(**needs)
         run = "1.1.%016x.%d" % (zlib.crc32(bytes(self.base)), self.count)
         record.runs = {run: Run("me", 0, Phase.GRANTED, {})}
-        self.sandbox.start(run, record, 1)
+        self.sandbox.start(run, record, 1, {})
         return run
 
     def refusal(self, run):
