@@ -50,14 +50,6 @@ def read_binary(path: str) -> Binary | None:
         return None
 
 
-def architecture_in(start: bytes) -> str:
-    """Return the architecture of a program or library that begins so, or ''."""
-    if len(start) < 20 or not start.startswith(MAGIC):
-        return ""
-    kind, machine = struct.unpack_from("<HH" if start[5] == 1 else ">HH", start, 16)
-    return ARCHITECTURES.get(machine, f"elf-{machine}") if kind in RUNNABLE else ""
-
-
 class _Section(NamedTuple):
     kind: int
     flags: int
@@ -95,9 +87,10 @@ class _ElfReader:
 
     def read(self) -> Binary | None:
         header = self._bytes(0, 64)
-        architecture = architecture_in(header)
-        if not architecture:
+        kind, machine = self._unpack("HH", header, 16)
+        if kind not in RUNNABLE:
             return None
+        architecture = ARCHITECTURES.get(machine, f"elf-{machine}")
         start, *_, entry_size, count = self._unpack("8xWWWIHHHHH", header, 16)[2:]
         table = self._bytes(start, entry_size * count)
         sections = []

@@ -43,14 +43,6 @@ def _build_of(path: str, size: int, version: tuple[int, int]) -> int:
     return int(digest.hexdigest()[:HASH_CHARS], 16)
 
 
-def is_build(path: str, build: int) -> bool:
-    """Return whether a program is a certain build."""
-    try:
-        return build == build_of(path)
-    except OSError:
-        return False
-
-
 def packages(home: str) -> str:
     """Return a text for what is installed on this machine, and for one user."""
     sizes = [os.path.getsize(path) for path in filter(os.path.exists, PACKAGE_LISTS)]

@@ -52,7 +52,7 @@ def meets(text: str, environ: Mapping[str, str]) -> bool:
         if kind == BUILD:
             build, _, name = subject.partition(" ")
             path = find_program(name, environ)
-            return not path or likeness.is_build(path, int(build))
+            return not path or int(build) == likeness.build_of(path)
         if kind == COMPILER:
             return subject == system.native_code()
         if kind == PACKAGES:

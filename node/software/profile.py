@@ -7,7 +7,7 @@ once, however many jobs name it. Untrusted nodes do not get it.
 from __future__ import annotations
 
 import zlib
-from typing import Mapping, Sequence
+from typing import Mapping
 
 from node import packed_json
 from records.checks import canonical, mapping, sequence, string
@@ -32,13 +32,9 @@ def encode(variables: Variables) -> bytes:
 
 def read_variables(path: str) -> Variables:
     """Read stored variables. Raises OSError or ValueError."""
+    with open(path, "rb") as file:
+        parts = sequence(packed_json.load(file.read(), EXPANDED_BYTES_MAX))
     values, redirected = (
-        {name: string(text) for name, text in mapping(each).items()}
-        for each in _load(path)
+        {name: string(text) for name, text in mapping(each).items()} for each in parts
     )
     return Variables(values, redirected)
-
-
-def _load(path: str) -> Sequence[object]:
-    with open(path, "rb") as file:
-        return sequence(packed_json.load(file.read(), EXPANDED_BYTES_MAX))
