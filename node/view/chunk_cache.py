@@ -12,6 +12,7 @@ import re
 import zlib
 from contextlib import suppress
 
+from node.disk import free_bytes
 from node.view.entries import CHUNK_BYTES, short_hash
 
 NAME = re.compile(r"[0-9a-f]{32}\.[0-9]{1,18}")
@@ -78,17 +79,13 @@ class ChunkCache:
             self.trim()
         part = f"{self._folder}/part-{os.getpid()}"
         with suppress(OSError):
-            if self._free() > FREE_BYTES_MIN // 2:
+            if free_bytes(self._state) > FREE_BYTES_MIN // 2:
                 os.makedirs(self._folder, 0o700, exist_ok=True)
                 with open(part, "wb") as file:
                     file.write(stored)
                 os.rename(part, f"{self._folder}/{name}")
 
-    def _free(self) -> int:
-        disk = os.statvfs(self._state)
-        return disk.f_bavail * disk.f_frsize
-
-    def trim(self, free_bytes: int = FREE_BYTES_MIN, most: int | None = None) -> int:
+    def trim(self, min_free: int = FREE_BYTES_MIN, most: int | None = None) -> int:
         """Evict chunks until this much is free, and at `most` so much is left.
 
         Returns the size of those that are left.
@@ -105,7 +102,7 @@ class ChunkCache:
                 disk = os.statvfs(self._folder)
                 most = min(CACHE_BYTES_MAX, disk.f_blocks * disk.f_frsize // 8)
             total = sum(size for _, size, _ in files)
-            excess = max(total - most, free_bytes - self._free())
+            excess = max(total - most, min_free - free_bytes(self._state))
             for _, size, path in sorted(files):
                 if excess <= 0:
                     break
