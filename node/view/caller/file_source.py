@@ -45,7 +45,7 @@ from node.view.caller.added_names import AddedNames, is_ours
 from node.view.caller.exposure import Exposure, is_wide
 from node.view.caller.kept_versions import KeptVersions
 from node.view.caller.privileged import has_capabilities
-from node.view.directory_index import DirectoryIndex, Scope
+from node.view.directory_index import DirectoryIndex
 from node.view.entries import (
     CHANGED,
     CHUNK_BYTES,
@@ -104,7 +104,7 @@ class FileSource:
 
     def __init__(self, index: DirectoryIndex, site: SourceSite) -> None:
         self._index = index
-        self._scope = index.scope
+        self.scope = index.scope
         self._site = site
         self.mounts_version = mounts_version()  # for which it has read rules and links
         self._exposure = Exposure(index.scope, site.own, _relayed(index, site))
@@ -129,11 +129,6 @@ class FileSource:
         with suppress(OSError):
             self._rules = ignore_rules(Tree(index.scope.directory, lambda path: False))
 
-    @property
-    def scope(self) -> Scope:
-        """That of the index."""
-        return self._scope
-
     def share_credentials(self, targets: set[str]) -> None:
         """Keep the targets of credentials' links in a set that outlasts this source."""
         self._exposure.credentials.share_targets(targets)
@@ -150,8 +145,8 @@ class FileSource:
         A job's workers all ask for the same large folders at once. Many threads
         that list would starve the event loop, so they take turns and share the result.
         """
-        is_common = self._scope.is_system(path) or places.is_within(
-            path, self._scope.directory
+        is_common = self.scope.is_system(path) or places.is_within(
+            path, self.scope.directory
         )
         if not (requester.since_ns and is_common):
             return entries.pack_folder(self.listing(requester, path))
@@ -175,10 +170,10 @@ class FileSource:
         if (
             is_gone
             and not requester.is_at_home
-            and is_wide(self._scope.directory, self._scope.home)
+            and is_wide(self.scope.directory, self.scope.home)
         ):
             raise Denied(CHANGED, path)  # Its names may have been private.
-        mounts = RemoteMounts(self._scope.directory).points
+        mounts = RemoteMounts(self.scope.directory).points
         limits = self._index.examined_max, requester.since_ns if then is None else 0
         try:
             folder = indexing.list_folder(real, mounts, *limits) if real else {}
@@ -202,7 +197,7 @@ class FileSource:
                 then = self._names_at_add(requester, path)
                 count = (
                     0
-                    if requester.job or self._scope.caseless
+                    if requester.job or self.scope.caseless
                     else len(then or ()) // NAMES_PER_LOOKUP
                 )
                 if count < LOOKUPS_MIN and indexing.has_more(
@@ -227,7 +222,7 @@ class FileSource:
         """Return some entries of a listing. The name of a folder ends with a slash."""
         names = [each.rstrip("/") for each in listed]
         real = self._open_for(requester, path, names)
-        inside = os.path.relpath(path, self._scope.directory)
+        inside = os.path.relpath(path, self.scope.directory)
         indexed = self._index.folders.get("" if inside == "." else inside, {})
         if entries.SOME_LINK in map(indexed.get, names) and not requester.is_at_home:
             raise Denied(entries.UNFOLLOWED, path)  # The scope lacks its target.
@@ -255,7 +250,7 @@ class FileSource:
         return folder
 
     def _names_at_add(self, requester: Requester, path: str) -> Collection[str] | None:
-        top = self._scope.directory
+        top = self.scope.directory
         if not (requester.since_ns and places.is_within(path, top)):
             return None
         if self._names is not None:
@@ -301,7 +296,7 @@ class FileSource:
             raise _denial(error, path) from None
         if self._exposure.is_own(real):
             return ""
-        if not is_served and not places.is_dispensable(real, self._scope.home):
+        if not is_served and not places.is_dispensable(real, self.scope.home):
             raise Denied(WITHHELD, path)
         return real if is_served else ""
 
@@ -325,9 +320,9 @@ class FileSource:
         self, requester: Requester, folder: str, name: str, row: FileRow
     ) -> FileRow | None:
         path = places.child_of(folder, name)
-        top = self._scope.directory
+        top = self.scope.directory
         if self._rules and places.is_within(folder, top):
-            is_named = places.is_within_any(path, self._scope.unignored)
+            is_named = places.is_within_any(path, self.scope.unignored)
             is_named = is_named or path in self._above_withheld
             relative = os.path.relpath(path, top)
             if not is_named and self._rules.matches(relative, row.is_directory):
@@ -426,7 +421,7 @@ class FileSource:
         for each in filter(None, [*kept, now]):
             if each.may_be(row) and each.changed_ns >= row.changed_ns:
                 return row._replace(changed_ns=each.changed_ns)
-        if now is not None and self._scope.is_system(real):
+        if now is not None and self.scope.is_system(real):
             return self.public_file(real) or row
         return row
 
@@ -477,7 +472,7 @@ class FileSource:
     def _take_once(
         self, requester: Requester, needed: Sequence[str], optional: Sequence[str]
     ) -> TakenFiles:
-        top = self._scope.directory
+        top = self.scope.directory
         sources = {}
         rows = {}
         withheld = {}
@@ -543,8 +538,8 @@ class FileSource:
             raise Denied(SET_ID, path)
         if not (requester.is_at_home or self._exposure.may_read(path, real, status)):
             raise Denied(WITHHELD, path)
-        is_pinned = places.is_within(real, self._scope.directory) or (
-            self._scope.is_data(real) and not requester.is_at_home
+        is_pinned = places.is_within(real, self.scope.directory) or (
+            self.scope.is_data(real) and not requester.is_at_home
         )
         if is_pinned and self._has_changed(requester, path, row):
             raise Denied(CHANGED, path)
@@ -559,7 +554,7 @@ class FileSource:
             return
         with suppress(OSError, ValueError):
             manifest = read_manifest(self._site.contents.path(requester.nearby))
-            entry = manifest.entries.get(os.path.relpath(path, self._scope.directory))
+            entry = manifest.entries.get(os.path.relpath(path, self.scope.directory))
             version = row.mode & 0o777, row.size, row.modified_ns
             if entry and (entry.mode, entry.size, entry.time_ns) == version:
                 kept.restore(real, row, manifest.inline_pieces(entry))
@@ -604,7 +599,7 @@ class FileSource:
         self, requester: Requester, files: Iterable[tuple[str, FileRow, str | None]]
     ) -> None:
         """Note which bytes of them it has read."""
-        scope = self._scope
+        scope = self.scope
         own = (
             (path, FileVersion(*row.stamp), seen)
             for path, row, seen in (files if requester.basis else ())
