@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import TYPE_CHECKING
 
 from commands.machines.nodes import QUIET_S, node_or_this, send_order
@@ -32,10 +33,12 @@ async def drain(call: Call) -> int:
     code = await send_order(call, node_id, Service.DRAIN, is_on=True)
     if code or timeout is None:
         return code
-    return await _wait_until_idle(call, node_id, timeout)
+    return await _wait_until_idle(call, node_id, timeout, words)
 
 
-async def _wait_until_idle(call: Call, node_id: str, timeout: float) -> int:
+async def _wait_until_idle(
+    call: Call, node_id: str, timeout: float, words: list[str]
+) -> int:
     core = call.core
     deadline = core.now + timeout
     busy_at = core.now
@@ -48,7 +51,8 @@ async def _wait_until_idle(call: Call, node_id: str, timeout: float) -> int:
         if core.now >= deadline:
             call.err(
                 f"timed out with {counted(running)} still running. The node keeps "
-                "draining; to undo that, type: leoronic_undrain"
+                "draining; to undo that, type: "
+                + " ".join(["leoronic_undrain", *map(shlex.quote, words)])
             )
             return TIMED_OUT
         await call.sleep(min(DRAIN_POLL_S, deadline - core.now))

@@ -47,8 +47,10 @@ def is_withheld(call: Call, options: Options, command: str, given: Stdin) -> boo
     """
     if given.file or "-i" in options or "-n" in options or options.verb == "submit":
         return False
-    if options.verb == "map" and not _SEPARATORS.intersection(options.words):
-        return False  # Its values have used it up.
+    if options.verb == "map":
+        files = [*options.all("-a"), *options.all("--csv")]
+        if "-" in files or not (files or _SEPARATORS.intersection(options.words)):
+            return False  # Its values have used it up.
     return call.caller.stdin_kind == "shared" and not compilers.ignores_input(command)
 
 
