@@ -86,7 +86,7 @@ class Download:
         self.stream = None
         self.ended = time.time()
         self.finished_at = clock()
-        self.packed = PackedCopy()  # It is remembered for display only.
+        self.packed = PackedCopy()  # `Transfers.recent` must not keep its file open.
         self.outcome.resolve(error)
 
     def receive(self, contents: ContentStore, pieces: Iterator[bytes]) -> None:

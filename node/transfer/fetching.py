@@ -343,7 +343,6 @@ class Transfers:
         if error not in ("", MISSING, ABANDONED):
             self._loop.log(f"{digest} from {download.source}: {error}")
         download.finish(error)
-        download.packed = PackedCopy()  # `recent` must not keep its file open.
 
     async def _receive(self, download: Download, is_coming: bool) -> str:
         streams = self._streams
