@@ -186,36 +186,33 @@ class NodeFiles:
         from node.view.worker.view_parts import ViewParts
         from roles.job_answers import ComradeJobAnswers, GhostJobAnswers
 
-        if self._views is None:
-            owner = self._owner
-            config = self._owner.config
-            site = SourceSite(
-                owner.store.contents,
-                [config.home, config.receipts, *cookie_places(config)],
-                KeptVersions(config.home),
-                store_at(config.receipts),
-                lambda path: (
-                    self._deliveries.delivered_at(path) if self._deliveries else 0
-                ),
-            )
-            workspaces = self._workspaces()
-            queries = (
-                ComradeJobAnswers(owner.loop, self._core)
-                if self._has_queue
-                else GhostJobAnswers(owner.loop, self.ghost_core)
-            )
-            parts = ViewParts(
-                config,
-                owner.loop,
-                owner.streams,
-                owner.files,
-                workspaces,
-                site,
-                lasting_id=self._offer["lasting_id"],
-                servers=self._servers,
-                queries=queries,
-            )
-            self._views = ViewKeeper(parts)
+        owner = self._owner
+        config = self._owner.config
+        site = SourceSite(
+            owner.store.contents,
+            [config.home, config.receipts, *cookie_places(config)],
+            KeptVersions(config.home),
+            store_at(config.receipts),
+            lambda path: self._deliveries.delivered_at(path) if self._deliveries else 0,
+        )
+        workspaces = self._workspaces()
+        queries = (
+            ComradeJobAnswers(owner.loop, self._core)
+            if self._has_queue
+            else GhostJobAnswers(owner.loop, self.ghost_core)
+        )
+        parts = ViewParts(
+            config,
+            owner.loop,
+            owner.streams,
+            owner.files,
+            workspaces,
+            site,
+            lasting_id=self._offer["lasting_id"],
+            servers=self._servers,
+            queries=queries,
+        )
+        self._views = ViewKeeper(parts)
         return self._views
 
     def parent_at(self, root: str) -> ParentTask | None:
