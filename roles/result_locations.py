@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Sequence
 from weakref import WeakKeyDictionary
 
+from node.contents.manifest import NUMBER_MAX
 from node.workspace.earlier_results import ResultLocation
 from records.record import Home, Record
 
@@ -60,12 +61,11 @@ def _locate(
 ) -> ResultLocation:
     earlier_within = _subdirectory(result.home, heir.home)
     later_within = _subdirectory(heir.home, result.home)
-    newer_from_ns = newer_until_ns = 0
+    newer_from_ns = NUMBER_MAX
     if result.home.directory == heir.home.directory or earlier_within or later_within:
-        # The run's end is by another machine's clock, so it may only narrow the span.
+        # The run's end is by another machine's clock, so it may only make this later.
         ended = heir.added if result.ended is None else result.ended
         newer_from_ns = int(max(result.added, ended) * 1e9)
-        newer_until_ns = int(heir.added * 1e9)
     size, digest = result.left
     return ResultLocation(
         key=result.key,
@@ -74,7 +74,6 @@ def _locate(
         size=size,
         digest=digest,
         newer_from_ns=newer_from_ns,
-        newer_until_ns=newer_until_ns,
         earlier_within=earlier_within,
         later_within=later_within,
         is_untrusted=result.is_untrusted,

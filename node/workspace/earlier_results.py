@@ -15,7 +15,7 @@ from typing import Callable, Sequence
 
 from net import Fields
 from node.contents.content_store import SMALL_OUTPUT_BYTES
-from node.contents.manifest import NUMBER_MAX, Entry, Manifest, Source
+from node.contents.manifest import Entry, Manifest, Source
 from node.errors import FileChanged
 from node.legacy.loading import load_manifest, result_of_full_view
 from node.links.services import Service
@@ -40,9 +40,7 @@ class ResultLocation(NamedTuple):
     worker: str
     size: int  # of the manifest
     digest: str
-    # An input that was modified within this span of time is newer than the result.
-    newer_from_ns: int
-    newer_until_ns: int
+    newer_from_ns: int  # An input that was modified later is newer than the result.
     # If one of the two tasks was added in a subdirectory of the other: its path.
     earlier_within: str
     later_within: str
@@ -211,14 +209,15 @@ def _read(
         manifest = manifests[link.digest]
         if link.may_write_outside:
             manifest = result_of_full_view(manifest)
-        newer_ns = link.newer_from_ns if link.newer_until_ns else NUMBER_MAX
         within = link.earlier_within, link.later_within
         is_confined = link.is_untrusted and not reader_is_untrusted
-        results.append(EarlierResult(manifest, newer_ns, *within, is_confined))
+        results.append(
+            EarlierResult(manifest, link.newer_from_ns, *within, is_confined)
+        )
         if manifest.outside and link.may_write_outside and not manifest.is_confined:
             near, far = _split(manifest.outside_part(), directory)
             if near.entries:
-                results.append(EarlierResult(near, newer_ns))
+                results.append(EarlierResult(near, link.newer_from_ns))
             if far.entries:
                 outside[link.key] = EarlierResult(far)
     return ReceivedResults(

@@ -120,7 +120,7 @@ def test_a_later_view_gets_outside_files_only_from_a_full_view(
 ):
     data = site.result(["out/new", *["venv/bin/x"] * is_old], is_old)
     flags = is_untrusted, False, not is_untrusted
-    link = ResultLocation("key", "run", "", len(data), "digest", 0, 0, "", "", *flags)
+    link = ResultLocation("key", "run", "", len(data), "digest", 0, "", "", *flags)
     received = _read([link], str(site.directory), {"digest": data}, {}, [], False)
     layout = OutsideFiles(site.contents).inherit(received.outside, site.scope)
     files = ["/" + path for path, item in layout.items.items() if item.entry.digest]
