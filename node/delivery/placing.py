@@ -100,11 +100,6 @@ class ResultPlacement:
         self._unlinked: list[str] = []  # paths that may wrongly have left their inodes
         self._numbers = {path: n for n, path in enumerate(sorted(manifest.entries))}
 
-    def run(self, staging: Staging) -> None:
-        """Place the result alone, without sharing its syncs with other deliveries."""
-        for paths in self.steps(staging):
-            sync_all(paths)
-
     def steps(self, staging: Staging) -> Steps[None]:
         """Place the result. Each yield gives paths that the caller must sync.
 

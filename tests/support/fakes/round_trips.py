@@ -22,6 +22,7 @@ from node.delivery.destination import DeliverySite
 from node.delivery.journal import Journal
 from node.delivery.placing import ResultPlacement
 from node.delivery.staging import Staging
+from node.delivery.syncing import sync_all
 from node.legacy.loading import load_manifest
 from node.workspace.layout import Layout
 from node.workspace.result_capture import ResultCapture
@@ -164,7 +165,8 @@ class RoundTrips:
             self.home, top, ended.manifest, ended.origin, overwrite
         )
         with Staging(ended.origin.run, copies) as staging:
-            placement.run(staging)
+            for paths in placement.steps(staging):
+                sync_all(paths)
         return placement
 
     def trip(self, command, *paths, **origin):
