@@ -82,11 +82,6 @@ class Writing(str, Enum):
     APPEND = "append"  # It has only added the bytes from `Entry.added_from` on.
 
 
-def may_be_program(path: str, mode: int) -> bool:
-    """Return whether a file is executable, or seems to be a shared library."""
-    return bool(mode & 0o100) or ".so" in path
-
-
 class Entry(NamedTuple):
     """One path of a manifest."""
 
@@ -121,7 +116,8 @@ class Entry(NamedTuple):
     @property
     def is_program(self) -> bool:
         """Whether this is an executable file or seems to be a shared library."""
-        return self.kind is Kind.FILE and may_be_program(self.path, self.mode)
+        is_executable = bool(self.mode & 0o100)
+        return self.kind is Kind.FILE and (is_executable or ".so" in self.path)
 
     @property
     def version(self) -> str:
