@@ -349,7 +349,7 @@ def outline_of(source: Source, paths: Sequence[str] | None = None) -> ManifestOu
 
 def read_outline(outline: ManifestOutline) -> Manifest:
     """Return the entries of an outline, as a manifest that has no bytes."""
-    return _parse(b"", outline.tail[:-TRAILER_BYTES], outline.size - len(outline.tail))
+    return _parse(b"", *_read_index(outline))
 
 
 def read_files(source: Source | ManifestOutline) -> list[Entry]:
@@ -357,10 +357,7 @@ def read_files(source: Source | ManifestOutline) -> list[Entry]:
 
     This is much quicker than reading it, but does not check that they form a tree.
     """
-    if isinstance(source, ManifestOutline):
-        index, inline_end = source.tail[:-TRAILER_BYTES], source.size - len(source.tail)
-    else:
-        index, inline_end = _read_index(source)
+    index, inline_end = _read_index(source)
     directory = [Kind.DIRECTORY.value]
     try:
         fields = mapping(json.loads(index.decode("ascii")))
@@ -392,8 +389,10 @@ def _parse(source: Source, index: bytes, inline_end: int) -> Manifest:
         raise BadManifest(f"a list of files is damaged: {error!s:.200}") from None
 
 
-def _read_index(source: Source) -> tuple[bytes, int]:
+def _read_index(source: Source | ManifestOutline) -> tuple[bytes, int]:
     """Return the index and the offset at which it starts."""
+    if isinstance(source, ManifestOutline):
+        return source.tail[:-TRAILER_BYTES], source.size - len(source.tail)
     with open_source(source) as file:
         magic = file.read(len(MAGIC))
         index_end = file.seek(0, os.SEEK_END) - TRAILER_BYTES
