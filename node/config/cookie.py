@@ -20,10 +20,10 @@ from node import text
 from node.config.cookie_code import COOKIE, new_cookie
 from node.disk import discard, sync
 from node.errors import Misuse
+from node.program import INSTALLED_MARKER
 from records.compat import Protocol
 
 COOKIE_NAME = ".leoronic_cookie"
-INSTALLED = "installed"  # marks a program folder that a package manager owns
 FILE_BYTES_MAX = 8192
 LOOSE = 0o077  # permissions that only the owner may have
 
@@ -51,7 +51,8 @@ def cookie_places(settings: CookieSettings) -> list[str]:
     if settings.cookie_file:
         return [settings.cookie_file]
     folders = [settings.program, settings.user_home]
-    if settings.user_home and os.path.exists(os.path.join(settings.program, INSTALLED)):
+    marker = os.path.join(settings.program, INSTALLED_MARKER)
+    if settings.user_home and os.path.exists(marker):
         folders = [settings.user_home]
     return [os.path.join(folder, COOKIE_NAME) for folder in folders if folder]
 

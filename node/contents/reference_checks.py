@@ -19,7 +19,6 @@ import errno
 import os
 import time
 from functools import partial
-from hashlib import sha256
 from typing import BinaryIO, Callable
 
 from leoronic.shared.file_status import (
@@ -34,6 +33,7 @@ from leoronic.shared.file_status import (
     unsettled_s,
 )
 from node.contents.cached_times import checked_status
+from node.contents.hashing import digest_of_all
 from node.contents.references import Reference, ReferenceTable
 from node.contents.seen_bytes import SeenBytes
 from node.disk import PIECE_BYTES, PathLocks, open_unblocked
@@ -216,10 +216,8 @@ def _is_comparable(reference: Reference) -> bool:
 def _has_content(reference: Reference, path: str) -> bool:
     with open_unblocked(path) as file:
         if not is_in_place(reference.digest):
-            summary = sha256()
-            for piece in iter(partial(file.read, PIECE_BYTES), b""):
-                summary.update(piece)
-            return summary.hexdigest() == reference.digest
+            pieces = iter(partial(file.read, PIECE_BYTES), b"")
+            return digest_of_all(pieces) == reference.digest
         if reference.seen is None:  # Nothing shows that a piece's cuts still hold.
             return not reference.stop
         return SeenBytes(reference.seen).matches(file.fileno())

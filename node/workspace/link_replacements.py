@@ -25,8 +25,8 @@ from typing import Iterable
 
 from node.contents.manifest import Entry, Kind, Reach, parents
 from node.contents.repositories import is_store
+from node.kernel.mounts import O_PATH
 
-O_PATH: int = getattr(os, "O_PATH", 0o10000000)  # conda's Python 3.7 lacks the name
 DESCRIPTORS_SHARE = 0.5  # of the node's limit; the rest stays free for its other work
 
 
