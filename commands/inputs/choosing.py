@@ -49,7 +49,7 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
     with the first batch of inputs, and then each further batch.
     """
     request = InputRequest(*fields)
-    chosen_at = time.time()
+    began_ns = time.time_ns()
     tree = tree_of(site, request)
     first, *later = portions_of(request)
     plan = plan_for(site, tree, request, first)
@@ -57,13 +57,13 @@ def choose_in_batches(site: WorkSite, fields: Json) -> Iterator[Json]:
     if request.receipts is not None and request.chosen_rows and not request.is_dry_run:
         from commands.inputs.promising import Promiser
 
-        promiser = Promiser(site, tree, request, int(chosen_at * 1e9))
-    disks = yield from _answer(site, tree, request, plan, chosen_at, promiser)
+        promiser = Promiser(site, tree, request, began_ns)
+    disks = yield from _answer(site, tree, request, plan, promiser)
     rows = cast("list[Sequence[str]]", request.rows)
 
     def answer(portion: range) -> Iterator[Json]:
         plan.choose(portion)
-        return _answer(site, tree, request, plan, chosen_at, promiser)
+        return _answer(site, tree, request, plan, promiser)
 
     if later:  # The machines' first tasks need this node's time; see growing.py.
         site.await_reader()
@@ -88,7 +88,6 @@ def _answer(
     tree: Tree,
     request: InputRequest,
     plan: FilePlan,
-    chosen_at: float,
     promiser: Promiser | None,
 ) -> Generator[Json, None, Disks]:
     """Yield the replies for the portion of a plan, and return its disks."""
@@ -128,7 +127,6 @@ def _answer(
         size=stored.size,
         small_files=list(plan.nearby),
         variables_read={**code.variables, **plan.read_by_others},
-        chosen_at=chosen_at,
         outside=plan.outside,
         copies=stored.copies._replace(in_place=()),
         disks=disks,

@@ -118,7 +118,6 @@ class ChosenInputs(NamedTuple):
     size: int  # of all files, in bytes
     small_files: Sequence[str]  # stored only because the command runs code
     variables_read: Mapping[str, str]  # variable -> a sent file whose code reads it
-    chosen_at: float  # by the wall clock of the caller's machine
     outside: Sequence[str]  # directories outside that the command may write to
     copies: CopyPlan = CopyPlan()  # without the paths that are in place
     disks: Disks = ()

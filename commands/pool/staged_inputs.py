@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import os
-import time
 from contextlib import suppress
 from typing import Iterable, Iterator
 
@@ -34,7 +33,6 @@ from records.submitter import MISSES_MAX
 def store_staged(site: WorkSite, fields: Json) -> Iterator[Json]:
     """A remote generator: answer an InputRequest with a Survey, then ChosenInputs."""
     request = InputRequest(*fields)
-    chosen_at = time.time()
     try:
         tree = Tree(request.directory, site.is_protected)
         with open(f"{request.staged}/{DESCRIPTION}", "rb") as file:
@@ -53,9 +51,7 @@ def store_staged(site: WorkSite, fields: Json) -> Iterator[Json]:
     own = InputPart((), (), (), None)
     yield survey
     indexes = [0] * len(request.rows)
-    yield ChosenInputs(
-        tree.roots, shared, [own], inputs, indexes, 0, (), {}, chosen_at, ()
-    )
+    yield ChosenInputs(tree.roots, shared, [own], inputs, indexes, 0, (), {}, ())
 
 
 def _sources(tree: Tree, copies: str) -> dict[str, str]:

@@ -27,7 +27,7 @@ class FlakyDisk:
         self.choices += 1
         if self._raises and self.choices == 1:
             raise OSError("Input/output error")
-        yield ChosenInputs(*[()] * 11)._replace(size=self.choices)
+        yield ChosenInputs(*[()] * 10)._replace(size=self.choices)
         yield "a later batch"
 
 

@@ -86,6 +86,13 @@ def test_drain_waits_for_running_tasks_or_returns_124_and_keeps_draining(comrade
     assert long.answer == (0, b"", [], [])
 
 
+def test_the_advice_after_the_timeout_names_the_drained_node(comrade):
+    comrade.add()
+    client = comrade.client("drain", "--timeout", "1", "old1")
+    comrade.advance(2)
+    assert client.answer.err[0].endswith("undrain old1")
+
+
 def test_a_wrong_timeout_drains_nothing(comrade):
     assert comrade.ask("drain", "--timeout", "soon").code == 2
     assert not comrade.core.executor.offer["draining"]
