@@ -30,8 +30,8 @@ from typing import TYPE_CHECKING, Iterable, Iterator, cast
 
 from cluster.contents.inventory import Places
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.jobs.early_tasks import TYPES_MAX, type_of
 from cluster.scheduling.jobs.job_index import DISK_STEP_BYTES
+from cluster.scheduling.jobs.value_types import TYPES_MAX, type_of
 from cluster.scheduling.rules.eligibility import CONDITIONS, FIT, SOFTWARE, asks_of
 from cluster.scheduling.rules.pairing import Pairing, RuleContext
 from cluster.scheduling.scheduler import Scheduler

@@ -52,7 +52,7 @@ class ComradeJobAnswers(_Announcer):
 
     def backlog(self, record: Record) -> float:
         """Return its further tasks for each core here; 0 if nobody needs packs."""
-        if not self._scheduler.end_times.has_use_for_packs(record, self._node.now):
+        if not self.has_strangers(record):
             return 0.0
         further = max(self._scheduler.traces.unfinished(record) - 1, 0)
         return further * record.needs.cores / max(self._offer["cores"], 1)

@@ -42,7 +42,6 @@ from cluster.scheduling.rules.eligibility import (
     FIT,
     HISTORY,
     INPUTS,
-    PROGRAMS,
     ROOM,
     SPACE,
     SPEED,
@@ -79,7 +78,7 @@ RUNS_MOST = 300  # of one task; each refusal adds one
 CHOICES = 64  # tasks with their inputs at hand, among which a worker chooses
 
 # The rules that a grant must pass. INPUTS is absent, because `_candidates` checks it.
-FOR_A_GRANT = (*FIT, *HISTORY, *ROOM, SPEED, PROGRAMS)
+FOR_A_GRANT = (*FIT, *HISTORY, *ROOM, SPEED)
 
 
 class Scheduler(Backlog):
@@ -338,9 +337,6 @@ class Scheduler(Backlog):
         """Yield tasks of a group whose inputs a worker has, but none of `held` jobs."""
         if held >= group.by_job.keys():
             return
-        for record in self.end_times.early_tasks_for(worker, group.first, now):
-            if not INPUTS.forbids(Pairing(self, worker, record, now)):
-                yield record
         if not group.shape.is_bulky:
             yield from islice(group.job_by_job(held), SCAN)
             return
@@ -479,10 +475,6 @@ class Scheduler(Backlog):
     def is_outpaced(self, pairing: Pairing) -> bool:
         """Return whether a job ends sooner if a worker does not start a task now."""
         return self.end_times.is_outpaced(pairing)
-
-    def awaits_programs(self, pairing: Pairing) -> bool:
-        """Return whether a worker should get a job's programs before any task."""
-        return self.end_times.awaits_programs(pairing)
 
     # --- what a leader decides --------------------------------------------------------
 

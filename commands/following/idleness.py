@@ -248,8 +248,6 @@ def _delay(pairing: Pairing) -> IdleReason | None:
         return FETCHING
     if eligibility.SPEED.forbids(pairing):
         return LATER
-    if eligibility.PROGRAMS.forbids(pairing):
-        return IdleReason("did not have the programs yet", "had no programs")
     if eligibility.INPUTS.forbids(pairing):
         return IdleReason("did not have the inputs yet", "had no inputs")
     rule = pairing.first_against((*eligibility.HISTORY, *eligibility.FAVOUR))

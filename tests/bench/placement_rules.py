@@ -12,7 +12,7 @@ from unittest import mock
 
 from cluster.scheduling.copying import prefetch
 from cluster.scheduling.racing import Races
-from cluster.scheduling.timing import end_times, forecast, move_costs
+from cluster.scheduling.timing import move_costs
 from cluster.scheduling.timing.end_times import EndTimes
 from cluster.scheduling.timing.forecast import Forecast, JobHistory
 from cluster.scheduling.timing.precautions import Precautions
@@ -56,12 +56,9 @@ JOBS = {
 # The arguments of setattr that switch each rule off.
 RULES = {
     "no task that would end last": (EndTimes, "_ends_last", no),
-    "a margin for slower machines": (forecast, "CAUTION", 1.0),
     "the caller's cost of sending": (Forecast, "_sending_s", always(0.0)),
     "the cost of a cold start": (move_costs, "cold_start", always([])),
-    "programs before the first task": (EndTimes, "awaits_programs", no),
     "further calls are expected": (JobHistory, "further", 0),
-    "a sealed copy is not displaced": (end_times, "_would_waste_a_copy", no),
     "waiting runs are taken back": (Races, "to_take_back", always([])),
     "inputs are sent ahead": (prefetch, "AHEAD", 0),
     "no spare copies in a short job": (Precautions, "_is_timely", yes),

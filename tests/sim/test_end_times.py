@@ -5,10 +5,9 @@ import random
 import pytest
 
 from records.ended import CauseKind, was_returned
-from records.record import Content
 from tests.sim.homes import WIFI, WIRED, Home
 from tests.sim.scenes import begun
-from tests.sim.test_placement import MB, file, records, submit
+from tests.sim.test_placement import MB, records, submit
 from tests.support.tiers import extra_after
 
 pytestmark = pytest.mark.timeout(300)
@@ -116,19 +115,6 @@ def test_no_run_is_taken_back_for_an_idle_helper():
     assert "c" in begun(world) and not taken_back(world)
 
 
-def test_programs_arrive_before_the_grant_and_leave_the_laptop_once():
-    world, pack = Home(link=WIFI, b=1, c=1), file("pack", 10 * MB)
-    world.hosts["a"].process.store(pack.digest, pack.size)
-    world.judge.traces.add(pack.digest)
-    submit(world, world.tasks(20, "1 0"))
-    label = records(world)[0].label
-    world.offer("a", packs={label: [Content(pack.size, pack.digest)]})
-    assert world.until(lambda: "b" in begun(world), 5)
-    assert pack.digest in world.hosts["b"].files
-    assert world.until(lambda: "c" in begun(world), 1)
-    assert world.network.sent["a"] <= pack.size + 1
-
-
 def test_what_two_tasks_each_have_shown_is_known_after_a_restart():
     world = Home(cores=2, programs=MB, b=1, c=1)
     world.hosts["b"].pace = 6  # Its processor is as fast as the others.
@@ -160,11 +146,3 @@ def test_a_long_job_gets_its_spare_copies_while_a_ghost_is_fed():
     submit(world, world.tasks(150, "1 0", 3 * MB))
     world.run(15)
     assert world.network.received["b"] >= world.network.sent["a"] / 4
-
-
-def test_in_a_long_job_a_task_of_each_type_goes_elsewhere_early():
-    world, values = Home(b=2), ["p.jpg"] * 90 + ["p.png"] * 10
-    tasks = [t._replace(value=v) for t, v in zip(world.tasks(100, "1 0"), values)]
-    keys = submit(world, tasks).keys
-    world.run(10)
-    assert begun(world, keys[90]) == ["b"]

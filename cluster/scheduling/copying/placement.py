@@ -32,11 +32,7 @@ from cluster.owner import NEVER, Owner
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copying.copy_orders import PAUSE_S, CopyOrders, Urgency
 from cluster.scheduling.copying.lost_inputs import LostInputs
-from cluster.scheduling.copying.prefetch import (
-    BUSY_MAX,
-    PrefetchRound,
-    first_with_packs,
-)
+from cluster.scheduling.copying.prefetch import BUSY_MAX, PrefetchRound
 from cluster.scheduling.scheduler import Scheduler
 from records.needs import File
 from records.record import Record, State
@@ -139,7 +135,7 @@ class Placement:
         out.
         """
         scheduler = self._scheduler
-        return list(map(scheduler.traces.packs_of, first_with_packs(scheduler))), [
+        return [
             (
                 *(w.writer, w.is_open, len(w.meets), w.holds, w.free_disk),
                 [scheduler.caller_of(r) is w or k for k, r in w.runs.items()],

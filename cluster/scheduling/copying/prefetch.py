@@ -3,8 +3,8 @@
 Pure (D6). A task is granted only where its large inputs are, so these copies decide
 where it runs. Nothing is remembered: each round assigns the first waiting tasks afresh.
 
-Programs go first. For the inputs, a round has two passes: one for the cores that are
-idle now, and one for the tasks that will follow on each worker. In each pass:
+A round has two passes: one for the cores that are idle now, and one for the tasks that
+will follow on each worker. In each pass:
 
 1. A worker claims tasks whose inputs it has or is receiving.
 2. Each unclaimed task goes to the worker with unfilled cores to which the fewest bytes
@@ -14,15 +14,14 @@ idle now, and one for the tasks that will follow on each worker. In each pass:
 from __future__ import annotations
 
 from itertools import islice
-from typing import Iterator, Sequence
+from typing import Sequence
 
 from cluster.scheduling.backlog import SCAN
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.copying.copy_orders import CopyOrders, Urgency
-from cluster.scheduling.rules.eligibility import FIT, HISTORY, PROGRAMS, ROOM, SPEED
+from cluster.scheduling.rules.eligibility import FIT, HISTORY, ROOM, SPEED
 from cluster.scheduling.rules.pairing import Pairing, likeness_of
-from cluster.scheduling.scheduler import CHOICES, Scheduler
-from cluster.scheduling.timing.move_costs import absent_packs
+from cluster.scheduling.scheduler import Scheduler
 from cluster.scheduling.waiting_groups import job_for_turns
 from records.needs import File
 from records.record import Record
@@ -33,15 +32,6 @@ BUSY_MAX = 8  # tasks in a row that find no free link, before a pass gives up
 
 FOR_LATER = (*FIT, *HISTORY, SPEED)
 FOR_NOW = (*ROOM, *FOR_LATER)
-
-
-def first_with_packs(scheduler: Scheduler) -> Iterator[Record]:
-    """Yield a waiting task of each of the next jobs whose programs are known."""
-    by_job = (
-        job_tasks for group in scheduler.groups.in_turn() for _, job_tasks in group.open
-    )
-    first = (job_tasks.tasks[0] for job_tasks in islice(by_job, CHOICES))
-    return filter(scheduler.traces.packs_of, first)
 
 
 class Candidate:
@@ -82,7 +72,6 @@ class PrefetchRound:
 
     def run(self) -> int:
         """Order the copies; return how many tasks were examined."""
-        self._send_programs()
         records = self._first_tasks()
         if len(self._scheduler.workers) < 2:
             return len(records)
@@ -96,19 +85,6 @@ class PrefetchRound:
         first, rest = self._split_by_turns(records)
         self._assign(self._assign(first) + rest)
         return count
-
-    def _send_programs(self) -> None:
-        """Order the packs of the next jobs for the workers that should join them."""
-        scheduler = self._scheduler
-        transfers = self._transfers
-        for record in first_with_packs(scheduler):
-            for worker in self._workers.values():
-                pairing = Pairing(scheduler, worker, record, self._now)
-                packs = absent_packs(pairing)
-                if packs and PROGRAMS.forbids(pairing) and pairing.passes(FOR_LATER):
-                    for pack in packs:
-                        if transfers.may_receive(worker, pack.digest, Urgency.FEED):
-                            transfers.start(pack, worker, Urgency.FEED)
 
     def _split_by_turns(
         self, records: list[Record]

@@ -10,7 +10,7 @@ from collections import Counter
 from itertools import islice
 from typing import Hashable, Iterator, Tuple
 
-from cluster.scheduling.jobs.early_tasks import type_of
+from cluster.scheduling.jobs.value_types import type_of
 from records.compat import NamedTuple
 from records.record import UNFINISHED, Record, State
 from taskqueue import Queue

@@ -12,7 +12,7 @@ is in sections, so that each reader can ask its own question:
     ROOM      Do its running tasks leave room? If not, the worker may be kept free for
               the task, and `borrow` asks for another.
     FAVOUR    Is it held back, so that it gets only some tasks?
-    TIMING    Are inputs and programs there, and would no other worker be sooner?
+    TIMING    Are its inputs there, and would no other worker be sooner?
 
 To add a rule, add a row. The scheduler gives up on a WaitingGroup as soon as a rule
 forbids one of its tasks, so tasks that a rule treats differently must be in different
@@ -585,10 +585,4 @@ SPEED = Rule(
     covers_group=_never,
     covers_job=True,
 )
-PROGRAMS = Rule(
-    lambda p: p.context.awaits_programs(p),
-    "the job's programs are not there yet",
-    covers_group=_never,
-    covers_job=True,
-)
-TIMING = (SPEED, INPUTS, PROGRAMS)
+TIMING = (SPEED, INPUTS)

@@ -71,9 +71,6 @@ class RuleContext(Protocol):
     def is_outpaced(self, pairing: Pairing) -> bool:
         """Return whether a job ends sooner if a worker does not start a task now."""
 
-    def awaits_programs(self, pairing: Pairing) -> bool:
-        """Return whether a worker should get a job's programs before any task."""
-
 
 def likeness_of(record: Record) -> object:
     """Return a key that is equal for waiting tasks which the rules treat alike."""

@@ -14,7 +14,6 @@ and its script decides which calls it gets (python/leoronic/pool/pacing.py).
 
 from __future__ import annotations
 
-from cluster.frames import Presence
 from cluster.owner import NEVER
 from cluster.scheduling.capacity import Worker
 from cluster.scheduling.jobs.speeds import job_of
@@ -50,7 +49,6 @@ OVERDUE_S = 600.0  # a run may never end after this, if no task like it has fini
 # job's age if that is longer.
 REVIEW_S, REVIEW_SHARE = 0.05, 0.1
 HOLD_S = 0.25  # the longest for which a comparison is not repeated
-LOADING_S = 2.0  # in which a first task shows which programs it uses
 TIE_S = 1e-6
 YIELD_S = 1.5  # a job waits this long for idle warm workers to leave its caller's cores
 JOBS_MAX = 1000  # jobs whose waits for their callers are remembered
@@ -109,7 +107,6 @@ class EndTimes:
                 ["breach" in r.detail for r in record.runs.values()]
             )
             if old is None:
-                history.early_tasks.add(record)
                 history.replaced += bool(history.warm_since and not record.label)
             if not history.unfinished:
                 del self._histories[job]
@@ -183,8 +180,6 @@ class EndTimes:
             return True
         if is_open_ended(pairing.record):
             return self._has_better_place(pairing) or self._awaits_answer(pairing)
-        if _would_waste_a_copy(pairing):
-            return True
         forecast = self.with_caller(pairing.record, pairing.now)
         is_held = self._ends_last(pairing, forecast)
         if is_held and forecast:
@@ -308,8 +303,6 @@ class EndTimes:
             is_sooner = time_s >= task_s * (1 if forecast else FASTER)
             if not (is_sooner and rival.passes(FOR_A_RIVAL)):
                 continue
-            if pairing.is_at_home and self.awaits_programs(rival):
-                continue  # It may be waiting for the caller.
             idle = min(idle_slots(rival), allowed)
             free_in_s = [0.0] * int(idle) + self._busy_s(rival, forecast, task_s)
             waiting -= sum([int(max(time_s - s, 0) // task_s) for s in free_in_s])
@@ -333,45 +326,6 @@ class EndTimes:
             ]
         times = (self.time(pairing, key) for key in keys)
         return [task_s for t in times if t.left_s <= (2 * t.usual_s or OVERDUE_S)]
-
-    def awaits_programs(self, pairing: Pairing) -> bool:
-        """Return whether a worker should get a job's programs before any task."""
-        if not move_costs.lacks_programs(pairing):
-            return False
-        forecast = self.forecast(pairing.record, pairing.now)
-        worker = pairing.worker
-        if (
-            forecast is None
-            or forecast.is_warm(worker)
-            or forecast.has_run_command(worker)
-        ):
-            return False
-        if self.with_caller(pairing.record, pairing.now) is None:
-            return False
-        self._review_soon(forecast, pairing.now)
-        if not (forecast.is_measured or self._context.traces.packs_of(pairing.record)):
-            # The caller's first task will show what they are, unless it takes longer.
-            return forecast.task_s(forecast.caller) < LOADING_S
-        report = self._context.inventory.report
-        packs = move_costs.absent_packs(pairing)
-        holdings = (report(worker.writer, file.digest) for file in packs)
-        return any(not each or each.presence is Presence.COMING for each in holdings)
-
-    def has_use_for_packs(self, record: Record, now: float) -> bool:
-        """Return whether a worker that lacks its programs should join a task's job."""
-        context = self._context
-        tasks = (
-            job_tasks.tasks[0] for job_tasks in context.groups.job_tasks_of(record)
-        )
-        pairings = (
-            Pairing(context, w, t, now) for t in tasks for w in context.workers.values()
-        )
-        return any(
-            move_costs.lacks_programs(each)
-            and each.passes(WILLING)
-            and not self.is_outpaced(each)
-            for each in pairings
-        )
 
     # --- a job's length ---------------------------------------------------------------
 
@@ -403,36 +357,6 @@ class EndTimes:
             history.left_s = history.unfinished * record.needs.cores / (rate or NEVER)
             history.judged_at = now
         return history.left_s if history else 0.0
-
-    def early_tasks_for(
-        self, worker: Worker, first: Record, now: float
-    ) -> list[Record]:
-        """Return the tasks that a worker should run before the first of their group."""
-        history = self._histories.get(first.label)
-        early_tasks: list[Record] = []
-        if history is not None and not first.needs.at_most:
-            early_tasks = history.early_tasks.waiting()
-        forecast = self.forecast(first, now) if early_tasks else None
-        if forecast is None or move_costs.is_beside(worker, forecast.caller):
-            return []
-        is_long = self.is_long(first, now)
-        return [
-            record
-            for record in early_tasks
-            if is_long and record.group_shape == first.group_shape
-        ]
-
-
-def _would_waste_a_copy(pairing: Pairing) -> bool:
-    """Return whether a task would displace a sealed copy of its own job.
-
-    A job gains nothing if its caller abandons one of its tasks for another.
-    """
-    record = pairing.record
-    copies = pairing.worker.runs.copies.values()
-    is_own = bool(copies) and {task.label for task in copies} == {record.label or None}
-    is_bound = record.runs or pairing.restrictions.avoided  # perhaps to this machine
-    return is_own and not (is_bound or idle_slots(pairing, counts_copies=True))
 
 
 def _note_end(history: JobHistory, live: LiveRun, run: Run, now: float) -> None:

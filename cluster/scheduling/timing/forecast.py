@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from cluster.owner import NEVER
 from cluster.scheduling.capacity import Worker
-from cluster.scheduling.jobs.early_tasks import EarlyTasks
 from cluster.scheduling.jobs.speeds import START_S, JobKind, JobSpeeds
 from cluster.scheduling.rules.pairing import Pairing, RuleContext
 from cluster.scheduling.timing import move_costs
@@ -20,7 +19,6 @@ from records.record import Record
 from records.ways import Way
 
 FASTER = 1.25  # smaller differences in speed are ignored
-CAUTION = 1.1  # a slower worker must be in time even if it takes this much longer
 PREPARING_S = 2.0  # a run that has not started after this counts as running
 SENDING_SHARE = 0.25  # of the first run's age, which sending another task may take
 
@@ -83,7 +81,6 @@ class JobHistory:
         self.left_s = 0.0  # as of `judged_at`
         self.judged_at = -NEVER
         self.has_breach = False  # A sealed copy has tried to have an effect.
-        self.early_tasks = EarlyTasks()
         self.replaced = 0  # calls of a series that came after another had ended
 
     @property
@@ -182,9 +179,8 @@ class Forecast:
         saved_s = max(self.task_s(self.caller), left_s)
         saved_s *= 1.0 if self.is_measured else SENDING_SHARE
         gain = 1 - self._sending_s(pairing) / saved_s
-        margin = CAUTION if self.pace(worker) > self.pace(self.caller) else 1.0
-        task_s = margin * task_s / gain if gain > 0 else NEVER
-        return Outlook(margin * self._move_s(pairing), task_s)
+        task_s = task_s / gain if gain > 0 else NEVER
+        return Outlook(self._move_s(pairing), task_s)
 
     def _move_s(self, pairing: Pairing) -> float:
         """Return how long it takes to get a task to a worker, and its results home."""

@@ -57,7 +57,7 @@ def lacks_programs(pairing: Pairing) -> bool:
 
 
 def absent_packs(pairing: Pairing) -> list[File]:
-    """Return the large packs of a job's programs that a worker should be sent."""
+    """Return the large packs of a job's programs that a worker would have to fetch."""
     context = pairing.context
     writer = pairing.worker.writer
     return [
