@@ -5,8 +5,8 @@ written in it: its separator, and where its header is. So its first rows are rea
 each separator, and the caller chooses among those readings, or refuses.
 
 In a reading, the table begins with the first row that is as wide as most. The narrower
-rows above are its title. A row clearly has names if it has no data, and one of its
-words stands above numbers, dates or file names.
+rows above are its title, and so are comments and sentences above a row of names. A row
+clearly has names if it has no data, and a word above numbers, dates or file names.
 """
 
 from __future__ import annotations
@@ -40,6 +40,7 @@ _NO_VALUE = re.compile(
 _FIGURE = re.compile(r"[^A-Za-z\d]{0,5}\d(?:[^A-Za-z]|[eET][-+\d])*Z?")
 _PATH = re.compile(r"(?:[.~]{0,2}/|\w+://).*|.+\.[^\W_]+", re.DOTALL)
 _DOTTED_NAME = re.compile(r".*\.[^\W_]{5,}")  # as Sepal.Length, unlike a.jpeg
+_COMMENT = re.compile(r"#(?!\w)|//|% |-- ")  # Names may be marked, as in #CHROM.
 _DECIMAL_COMMA = re.compile(r"(?<![\w.,])\d[\d.]*,\d+(?![\d.,])")
 
 
@@ -58,7 +59,7 @@ class TableRow(NamedTuple):
     @property
     def is_comment(self) -> bool:
         """Whether it begins as a comment would."""
-        return self.cells[0].startswith(("#", "//", "% ", "-- "))
+        return bool(_COMMENT.match(self.cells[0]))
 
 
 class TableReading:
@@ -70,8 +71,10 @@ class TableReading:
         self.rows = list(_sample(read_rows(lines, separator, is_strict=False)))
         extents = (row.extent for row in self.rows if not row.is_comment)
         usual = _commonest(extents)
-        wide = (n for n, row in enumerate(self.rows) if row.extent >= usual)
-        self.start = next(wide, 0)  # the number of rows in the title
+        wide = [n for n, row in enumerate(self.rows) if row.extent >= usual]
+        first = next((n for n in wide if not self._is_prose(self.rows[n])), 0)
+        # The number of rows in the title.
+        self.start = first if has_names(self.rows[first:]) else min(wide, default=0)
         self.table = self.rows[self.start :]
         self.width = _commonest(len(row.cells) for row in self.table)
         widths = [len(row.cells) for row in self.table if row.cells[1:]]
@@ -88,6 +91,21 @@ class TableReading:
         """Whether the table begins at the top, or below a blank row."""
         above = self.rows[: self.start][-1:]
         return not above or self.table[0].line > above[0].last_line + 1
+
+    @property
+    def has_clear_start(self) -> bool:
+        """Whether the row above the table cannot be a header that lacks a name."""
+        if self.has_gap:
+            return True
+        above = self.rows[self.start - 1]
+        return above.extent < 2 or self._is_prose(above)
+
+    def _is_prose(self, row: TableRow) -> bool:
+        """Return whether a row is a comment, or reads like "Sales, 2024"."""
+        own, last = (self.lines[each.line - 1] for each in (row, self.rows[-1]))
+        spaced = self.separator + " "
+        is_sentence = self.separator != " " and spaced in own and spaced not in last
+        return row.is_comment or is_sentence
 
 
 def _sample(rows: Iterable[TableRow]) -> Iterator[TableRow]:

@@ -43,8 +43,13 @@ def header_lines(reading: TableReading) -> int | None:
     table = reading.table
     if len(table) < 2 and not reading.start:
         return table[0].last_line if table else 1
-    has_later_names = any(has_names(table[n:]) for n in range(1, NAMES_ROWS))
-    has_gap = len(table) > 1 and table[1].line > table[0].last_line + 1
-    if has_names(table) if reading.start else not has_gap:
-        return None if has_later_names else table[0].last_line
-    return None
+    if any(has_names(table[n:]) for n in range(1, NAMES_ROWS)):
+        return None
+    if has_names(table):
+        return table[0].last_line if reading.has_clear_start else None
+    if reading.start == 1 and not reading.has_clear_start:  # The rows have names too.
+        return reading.rows[0].last_line
+    second = table[1] if table[1:] else table[0]
+    is_marked = second.is_comment or second.cells[0].startswith("#")
+    is_apart = is_marked or second.line > table[0].last_line + 1
+    return None if reading.start or is_apart else table[0].last_line

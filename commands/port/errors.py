@@ -101,8 +101,9 @@ def reading_text(source: str, encoding: str) -> Iterator[None]:
     try:
         yield
     except NotText as error:
-        option = "--encoding cp1252 or --encoding utf-16"
-        raise UsageError(f"{source} {error}, or add {option}") from None
+        remedy = "add --encoding cp1252 or --encoding utf-16"
+        remedy = "correct --encoding" if encoding else remedy
+        raise UsageError(f"{source} {error}, or {remedy}") from None
     except TextError as error:
         raise UsageError(f"{source} {error}") from None
     except UnicodeError:

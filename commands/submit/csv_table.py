@@ -90,7 +90,7 @@ def read_table(data: bytes, encoding: str, wanted: TableSpec, say: Warn) -> CsvT
         columns += [""] * (max(len(row.cells) for row in body) - len(columns))
     while not columns[-1] and not any(any(r.cells[len(columns) - 1 :]) for r in body):
         columns.pop()
-    is_certain = has_header and (wanted.has_header or _naming(first, wanted)[0])
+    is_certain = has_header and (wanted.has_header or _naming(first, wanted))
     names = _find_names(columns, wanted) if is_certain else {}
     if has_header:
         body = _without_repeats(body, columns, say)
@@ -120,7 +120,8 @@ def _choose(lines: Sequence[str], wanted: TableSpec) -> TableReading:
     namings = {each: _best_naming(each, wanted) for each in [whole, *split]}
     most = max(namings.values())[0]
     if most:
-        best = [each for each in split if namings[each] == (most, True)]
+        named = [each for each in split if namings[each][:2] == (most, True)]
+        best = [each for each in named if namings[each] == max(namings.values())]
         if namings[whole][0] == most:  # A header of one name, or a title.
             best = [*(best or filter(_splits_all_but_first, split)), whole]
     else:
@@ -139,16 +140,14 @@ def _by_rows(split: list[TableReading], wanted: TableSpec) -> list[TableReading]
     """Return the readings whose rows have equal widths, unless they may be numbers."""
     widest = max((each.width for each in split), default=1)
     needed = max((each for each in wanted.positions if each <= widest), default=1)
-    even = [
+    strong = [each for each in split if not each.is_weak]
+    return [
         each
-        for each in split
+        for each in strong or [each for each in split if not each.is_decimal] or split
         if each.even_rows == len(each.table) and each.width >= needed
         if each.has_gap or each.even_rows > each.start
+        if needed > 1 or not each.is_decimal
     ]
-    if needed == 1 and all(each.is_decimal for each in even):
-        return []
-    strong = [each for each in even if not each.is_weak]
-    return strong or [each for each in even if not each.is_decimal] or even
 
 
 def _option_for(reading: TableReading) -> str:
@@ -159,14 +158,15 @@ def _option_for(reading: TableReading) -> str:
 # --- the header -----------------------------------------------------------------------
 
 
-def _naming(row: TableRow, wanted: TableSpec) -> tuple[int, bool]:
-    """Count the command's names in a row. A title, too, may consist of one."""
-    found = len(wanted.names.intersection(map(column_key, row.cells)))
-    return found, bool(found) and len(row.cells) > 1
+def _naming(row: TableRow, wanted: TableSpec) -> int:
+    """Count the command's names in a row."""
+    return len(wanted.names.intersection(map(column_key, row.cells)))
 
 
-def _best_naming(reading: TableReading, wanted: TableSpec) -> tuple[int, bool]:
-    return max((_naming(row, wanted) for row in reading.rows), default=(0, False))
+def _best_naming(reading: TableReading, wanted: TableSpec) -> tuple[int, bool, int]:
+    """Rank a reading's best row. A title, or a later row, may have a name too."""
+    ranks = ((_naming(r, wanted), len(r.cells) > 1, -r.line) for r in reading.rows)
+    return max(ranks, default=(0, False, 0))
 
 
 def _find_start(reading: TableReading, wanted: TableSpec) -> tuple[int, bool, str]:
@@ -174,23 +174,30 @@ def _find_start(reading: TableReading, wanted: TableSpec) -> tuple[int, bool, st
     if wanted.has_header is False:
         return 0, False, ""
     if _best_naming(reading, wanted)[0]:
-        ranks = [(_naming(row, wanted)[0], row.extent > 1) for row in reading.rows]
+        ranks = [(_naming(row, wanted), row.extent > 1) for row in reading.rows]
         return ranks.index(max(ranks)), True, ""
     start, rows = reading.start, reading.table
-    if delimited.has_names(rows) or (wanted.has_header and reading.has_gap):
+    has_names = delimited.has_names(rows)
+    if reading.has_clear_start if has_names else wanted.has_header and reading.has_gap:
         return start, True, ""
-    # A first row of values may lack some, and must not be lost as a title.
-    is_short = not reading.has_gap and is_data(reading.rows[start - 1].cells[0])
     has_years = _are_years(rows[0]) and not all(map(_are_years, rows))
-    if is_data(rows[0].cells[0]) and not (wanted.has_header or is_short or has_years):
-        if not delimited.named_columns(rows):
-            return start, False, ""
-    first = reading.rows[start - is_short]
+    is_doubtful = wanted.has_header or has_years or delimited.named_columns(rows)
+    first = rows[0]
+    if is_data(first.cells[0]) and not is_doubtful:
+        # A first row of values may lack some, and must not be lost as a title.
+        while start and _is_short_row(*reading.rows[start - 1 : start + 1]):
+            start -= 1
+        return start, False, ""
     row = listed([quoted(cell) for cell in first.cells], CELLS_SHOWN)
     remedy = "Add --header or --no-header"
     if wanted.has_header:
         remedy = "Remove the lines above the header, or use a column's name"
     return start, True, f"has the row {row}, which may be a header or values. {remedy}"
+
+
+def _is_short_row(row: TableRow, following: TableRow) -> bool:
+    is_adjacent = row.last_line + 1 == following.line
+    return is_adjacent and any(map(is_data, row.cells))
 
 
 def _are_years(row: TableRow) -> bool:

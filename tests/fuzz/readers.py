@@ -222,7 +222,7 @@ def handshake(dice):
 def beacon(dice):
     """Datagrams from strangers: they are hints at most, and none is answered."""
     one = beacons.Beacons.__new__(beacons.Beacons)
-    hints, key = [], CookieKey(b"", b"c" * 16, b"u" * 16)
+    hints, key = [], CookieKey(b"", b"c" * 16)
     one._port, one._node, one._keys = 7117, b"n" * 8, lambda: [key]
     one._kind = dice.choice((beacons.HERE, beacons.WHO))
     one.heard = {}

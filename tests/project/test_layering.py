@@ -123,7 +123,7 @@ FEATURE_WORDS = {
         cluster.scheduling.rules.eligibility cluster.scheduling.rules.pairing
         cluster.scheduling.rules.way_choice commands.machines.config commands.verbs
         node.__init__ node.config.node_settings node.contents.confinement
-        node.contents.protected node.links.services node.update.__init__
+        node.contents.protected node.links.services
         node.delivery.writers node.kernel.file_calls
         python.leoronic.shared.credentials""",
     "diskless": """
@@ -134,7 +134,6 @@ FEATURE_WORDS = {
 # Files that share a name, because they are the same thing for two owners.
 SAME_THING = {
     "control": "the control port: its server, its client, and the public name of that",
-    "task_options": "the table of options, and its former place",
     "errors": "the errors that end a program, and those that end a verb",
 }
 # The part of the Python package that the node's code imports too.

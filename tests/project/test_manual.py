@@ -17,6 +17,7 @@ import pytest
 import conditions
 from node import program, wire
 from node.config import node_settings
+from node.update import FORMER_FILES
 from tests.support.clusters.nodes import Member
 from tests.support.helpers import CHECKOUT
 from tests.support.manual_examples import GUIDE, JARGON, examples, fenced, normal
@@ -100,7 +101,7 @@ def test_the_program_has_the_words_of_every_listed_message():
 def test_every_page_that_the_program_names_exists():
     names = [name for name in program.list_files() if not name.endswith(".png")]
     text = "".join((CHECKOUT / name).read_text("utf-8") for name in names)
-    assert set(re.findall(r"\bdocs/[\w/-]+\.md", text)) - set(PAGES) == set()
+    assert set(re.findall(r"\bdocs/[\w/-]+\.md", text)) <= {*PAGES, *FORMER_FILES}
 
 
 def test_the_protocol_table_has_all_kinds_of_frames():

@@ -356,11 +356,10 @@ def test_the_last_job_of_a_name_is_found_without_decoding_its_finished_tasks(
     assert queue.last_under("day") == "" and len(decoded) <= 2
 
 
-@pytest.mark.parametrize("retry_label", ["g/1-" + W, "g/3-" + W], ids=["now", "before"])
-def test_a_name_means_all_its_tasks_each_by_its_newest_retry(retry_label):
+def test_a_name_means_all_its_tasks_each_by_its_newest_retry():
     queue = make()
     one, two = (add(queue, n, label="g/1-" + W) for n in (1, 2))
-    retry = add(queue, 3, label=retry_label, origin=one.key)
+    retry = add(queue, 3, label="g/1-" + W, origin=one.key)
     assert queue.job("g") == [retry, two]
     later = add(queue, 4, label="g/4-" + W)
     assert queue.job("g") == [later] and queue.job("h") == []

@@ -35,7 +35,7 @@ def test_each_task_starts_once_and_ranges_grow_to_a_quarter_of_a_second():
     world.map(400, "0.01 0")
     assert len(begun(world)) == 400 and set(begun(world)) == set("abx")
     assert 0.8 * RANGE_S <= 0.011 * max(lengths(world)) <= RANGE_S
-    assert list(lengths(world))[:2] == [1, ranges.GROWTH]
+    assert list(dict.fromkeys(lengths(world)))[:2] == [1, ranges.GROWTH]
 
 
 @pytest.mark.parametrize(

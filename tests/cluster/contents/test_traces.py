@@ -67,7 +67,7 @@ def test_a_reported_trace_is_demanded_once_from_the_worker_that_made_it(comrade)
     comrade.end(second)
     assert comrade.traces.of(third) == FIRST
     assert comrade.traces.needed() == {FIRST.digest}
-    assert comrade.demands == [(Trace(FIRST, first.key, V, A, (0, 0, 0)), True)]
+    assert comrade.demands == [(Trace(FIRST, first.key, V, A, (0, 0)), True)]
 
 
 def test_a_job_keeps_the_trace_that_was_reported_first(comrade):

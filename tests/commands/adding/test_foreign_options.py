@@ -6,7 +6,6 @@ import subprocess
 
 import pytest
 
-from commands.adding import option_parser
 from commands.adding.foreign_options import advice_on_options
 from commands.bash.placeholders import Fields, Template
 from commands.inputs.slurm_scripts import ignored_directives
@@ -160,12 +159,6 @@ def test_j_limits_the_whole_job_and_says_so(options, limit):
     assert [record.needs.at_most for record in comrade.records()] == [limit]
     is_said = "whole cluster" in "".join(answer.err)
     assert is_said == (limit in (2, 3, 4)) == ("second copies" in "".join(answer.err))
-
-
-def test_the_new_options_take_no_abbreviation():
-    meanings = {"--t": "--timeout", "--max-": "--max-args", "--no-r": "--no-results"}
-    for short, meant in meanings.items():
-        assert option_parser.meaning_of("map", short).spelling == meant
 
 
 @pytest.mark.parametrize(

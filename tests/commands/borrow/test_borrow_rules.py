@@ -18,7 +18,7 @@ from records.ended import LEASE_ENDED
 from records.lease import parse_time_left
 from records.needs import File, Needs
 from records.record import NewTask, Phase
-from records.submitter import CATALOG_NAME, VARIABLES_NAME
+from records.submitter import DIRECTORY_NAME, VARIABLES_NAME
 from taskqueue import Queue
 from tests.support.fakes.scheduler_bench import Bench, W
 
@@ -182,7 +182,7 @@ def test_a_pilot_cannot_pass_for_the_submitter_or_turn_a_tag_into_its_architectu
 
 
 def test_a_pilot_may_read_the_catalog_of_a_task_but_not_its_variables(guard):
-    files = File(CATALOG_NAME, "c" * 64, 9, 0), File(VARIABLES_NAME, "d" * 64, 9, 0)
+    files = File(DIRECTORY_NAME, "c" * 64, 9, 0), File(VARIABLES_NAME, "d" * 64, 9, 0)
     task = NewTask("true", Needs(files=files))
     record = Queue(lambda *change: None).new("7-" + COMRADE, task, "old1", 1.0)
     guard.from_home("RECORDS", {"n": 9, "r": [text_of(record)]})

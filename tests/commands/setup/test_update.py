@@ -14,7 +14,7 @@ from node.version import VERSION
 from tests.support.clusters.nodes import Cluster, Member
 from tests.support.helpers import CHECKOUT, copy_program, until
 from tests.support.tiers import extra
-from tests.support.versions.releases import V1_2, V1_6
+from tests.support.versions.releases import V1_2, V1_6, checkout
 from tests.support.versions.updates import (
     Ghost,
     adding,
@@ -322,3 +322,10 @@ def test_every_kind_of_missing_or_damaged_file_is_named(tmp_path):
         "commands/borrow/borrow.py is empty",
         "node/disk.py does not define gone",
     }
+
+
+@pytest.mark.medium
+def test_the_former_files_are_those_that_the_installer_of_the_release_would_leave():
+    old = set(program.list_files(str(checkout(V1_6.commit))))
+    dropped = {p for p in old - set(program.list_files()) if not p.endswith(".py")}
+    assert dropped == set(update.FORMER_FILES)

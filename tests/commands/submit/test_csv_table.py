@@ -31,7 +31,7 @@ def read(saved, keys="", encoding="utf-8", **options):
     [
         'name,size\n"a, b","1,5"\né,\n"two\nlines",3\n',
         'name;size\r\na, b;1,5\r\né;\r\n"two\r\nlines";3',
-        'name\tsize\na, b\t1,5\né\n"two\nlines"\t3\n',
+        'name\tsize\na, b\t1,5\né\t\n"two\nlines"\t3\n',
         '```csv\nname;size\na, b;1,5\né;\n"two\nlines";3\n```\n',
         'sep=;\nname;size\na, b;1,5\né;\n"two\nlines";3\n',
         'Sizes, 2024;\n;\nname;size\na, b;1,5\n\n;\né;\n"two\nlines";3\n;\n',
@@ -50,7 +50,6 @@ def test_every_form_of_a_table_has_the_same_rows(saved, wanted):
         ("a.txt;0,5;1,5\n", "1 2 3", "a.txt/0,5/1,5"),
         ("0,5;1.234,5\n-2,5;3,5\n", "1", "0,5/1.234,5 -2,5/3,5"),
         ("0,5\t1,5\n2,5\t3,5\n", "2", "0,5/1,5 2,5/3,5"),
-        ("a.txt;0,5;x\nb.txt;1,5\n", "2", "a.txt/0,5/x b.txt/1,5/"),
         ("1;Doe, Jo\n2;Roe, Al\n", "2", "1/Doe, Jo 2/Roe, Al"),
         ("1,make; ls\n2,cd; ls\n", "2", "1/make; ls 2/cd; ls"),
         ("1,a;b\n2,c\n", "", "1/a;b 2/c"),
@@ -64,7 +63,7 @@ def test_every_form_of_a_table_has_the_same_rows(saved, wanted):
         ("line\ncd a; ls\ncd b; ls\n", "line", "cd a; ls cd b; ls"),
         ("line\na|b\nc,d\n", "line", "a|b c,d"),
         ("line\na;b\nc\nd\n", "line", "a;b c d"),
-        ("name\na;\nb;\n", "name", "a b"),
+        ("Sales, 2024\nname,n\na,1\n", "2", "a/1"),
         ("name,2023\na,1\n", "2023", "a/1"),
         ("2023,2024\n5,6\n", "2024", "5/6"),
         ("Sepal.Length,Sepal.Width\n5.1,3.5\n", "1 2", "5.1/3.5"),
@@ -86,9 +85,10 @@ def test_the_rows_and_the_command_show_how_to_read_a_table(saved, keys, rows):
         ("0,5\n1\n2\n", "1", "',' none"),
         ("rate\n0,5\n1,5\n", "1", "',' none"),
         ("1,200,000\n1,000\n", "1", "',' none"),
-        ("line\ncd a;ls\ncd b;ls\n", "", "';' none"),
+        ("name\na;\nb;\n", "name", "';' none"),
+        ("1;0,5;x\n2;1,5\n", "2", "',' ';' none"),
         ("1,a;b\n2,c;d\n", "2", "',' ';'"),
-        ("1, a\n2, b;c\n", "2", "',' ';'"),
+        ("1, a\n2, b;c\n", "2", "',' ';' none"),
         ("Name\nname;size\na;1\n", "name", "';' none"),
     ],
 )
@@ -98,7 +98,7 @@ def test_two_readings_that_fit_equally_are_offered_as_options(saved, keys, choic
     assert re.findall(r"--separator (\S+)", str(refusal.value)) == choices.split()
     separators = [NO_SEPARATOR if c == "none" else c[1] for c in choices.split()]
     readings = {read(saved, keys, separator=s, has_header=False)[0] for s in separators}
-    assert len(readings) == 2
+    assert len(readings) == len(separators)
 
 
 def test_the_options_overrule_every_guess():
@@ -127,6 +127,11 @@ def test_a_first_row_that_may_be_a_header_needs_an_option(saved):
     rows = saved.replace(",", "/").split()
     assert read(saved, "1", has_header=True) == (" ".join(rows[1:]), [])
     assert read(saved, "1", has_header=False) == (" ".join(rows), [])
+
+
+def test_no_row_is_taken_for_a_header_below_one_that_lacks_a_name():
+    with pytest.raises(TextError, match="may be a header or values"):
+        read("x,y\na,low,low\nb,1,2\nc,3,4\n", "2")
 
 
 def test_a_short_header_is_not_taken_for_a_title():

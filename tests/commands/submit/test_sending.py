@@ -274,13 +274,13 @@ def test_a_dry_run_prints_commands_and_files_and_adds_nothing(user):
     assert user.tasks() == before
 
 
-@pytest.mark.parametrize("values", ["-a list", "--no-header --csv list"])
-def test_a_map_of_a_file_fails_if_its_tasks_read_an_unsent_input(any_user, values):
+def test_a_map_of_a_file_fails_if_its_tasks_read_an_unsent_input(any_user):
     any_user.write({"list": "a\n"})
     script = "{ leoronic_map %s '%s; echo {}'; } <list"
-    assert any_user(script % (values, "true"))[:2] == (0, "a\n")
-    code, _, err = any_user(script % (values, "cat"))
-    assert code == 1 and "To send it, add -i" in err, err
+    for values in "-a list", "--no-header --csv list":
+        assert any_user(script % (values, "true"))[:2] == (0, "a\n")
+        code, _, err = any_user(script % (values, "cat"))
+        assert code == 1 and "To send it, add -i" in err, err
 
 
 def test_standard_input_is_sent_only_where_it_is_meant(any_user):

@@ -134,7 +134,7 @@ def test_a_clear_list_gives_its_values(options, stdin, values):
         ("--csv -", b"Ann,Rome\nBob,Oslo\n", "--header or --no-header"),
         ("--csv - echo {colour}", b"name,color\na,red\n", "Did you mean {color}?"),
         ("--encoding nonsense", b"a\n", "--encoding can't be"),
-        ("--encoding ascii", b"\xe9\n", "Correct --encoding"),
+        ("--encoding ascii", b"\xe9\n", "correct --encoding"),
     ],
 )
 def test_an_unclear_list_is_refused(options, stdin, advice):

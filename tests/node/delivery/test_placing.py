@@ -2,7 +2,6 @@
 
 import errno
 import os
-import subprocess
 import tempfile
 import time
 from pathlib import Path
@@ -287,12 +286,12 @@ def test_many_replaced_files_cost_one_sync_and_their_names_one(
 ):
     write(home, **{f"f{number}": "a" for number in range(50)})
     ended = machine.run(machine.add(*tree(home)), "sed -i s/a/b/ *")
-    syncs, call = [], subprocess.call
+    syncs = []
     monkeypatch.setattr(syncing, "sync", syncs.append)
-    monkeypatch.setattr(subprocess, "call", lambda w, **o: syncs.append(w) or call(w))
+    monkeypatch.setattr(syncing, "write_out", lambda path: syncs.append(["all", path]))
     machine.deliver(ended)
     assert set(tree(home).values()) == {"b"}
-    assert syncs == [["sync", "-f", str(home)], str(home)]
+    assert syncs == [["all", str(home)], str(home)]
 
 
 def test_a_damaged_journal_is_replaced_and_costs_only_a_backup(machine, home):

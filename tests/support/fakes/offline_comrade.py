@@ -91,7 +91,7 @@ class Client:
 
 
 async def top_frame(call):
-    """A verb for tests: print one screen of `top`, which a terminal gets repeatedly."""
+    """leoronic_top_frame: for tests, print one screen of `top`."""
     lines = await LiveScreen(call).frame(80, 24, await live.task_memory(call))
     await call.print_all(line + "\n" for line in lines)
 
