@@ -55,6 +55,7 @@ STDOUT: Streams = (("out", "O"),)
 STDERR_AS_DATA: Streams = (("err", "O"),)
 BOTH: Streams = (("out", "O"), ("err", "R"))
 QUICK_S = 10.0  # a program that does not suit a machine fails sooner than this
+SHORT_S = 1.0  # a program gets the output of a shorter run only once that run counts
 
 # A running task is asked for new output at intervals that double between these two.
 POLL_FIRST_S = 0.1
@@ -150,7 +151,8 @@ class OutputPrinter:
         # Between two runs, `_run_key` is '' and `_latest_key` keeps the earlier one.
         self._run_key = self._latest_key = _due_run(record, self._attempt)
         self._progress = {which: _StreamPosition() for which, _ in streams}
-        self._followed_at = call.core.now  # since when that run is the current one
+        # That run's phase, and since when it has been followed in it.
+        self._phase, self._followed_at = Phase.GRANTED, call.core.now
         self.is_likely_silent = self.has_printed = False
         # Most tasks of a map end before the first poll, which spares their workers.
         self._poll_s = POLL_FIRST_S
@@ -250,6 +252,8 @@ class OutputPrinter:
     def _hold_back(self, record: Record, run: Run) -> None:
         """Postpone reading a live run that is likely to be replaced, or to fail."""
         submitter = record.needs.submitter
+        if run.phase is not self._phase:
+            self._phase, self._followed_at = run.phase, self._call.core.now
         if record.needs.race and self.may_hold_back:
             self.poll_at = self._call.core.now + QUICK_S
         elif submitter and submitter.lacks_neighbours:  # A build has many such calls.
@@ -260,6 +264,8 @@ class OutputPrinter:
             self.poll_at = max(self.poll_at, self._followed_at + SAME_ERRORS_S)
         elif self.is_likely_silent:
             self.poll_at = max(self.poll_at, self._followed_at + POLL_SILENT_S)
+        elif self.may_hold_back and self.may_remake:
+            self.poll_at = max(self.poll_at, self._followed_at + SHORT_S)
 
     def _may_fail_without_counting(self, record: Record, run: Run) -> bool:
         """Return whether a quick failure of this run might be repeated elsewhere.

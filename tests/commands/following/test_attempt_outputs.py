@@ -151,3 +151,23 @@ def test_the_late_failure_of_a_lost_run_does_not_repeat_its_successor(numbered_o
         follower.apply(step)
         spawn(follower.look())
     assert (follower.out, follower.err) == ([2], [])
+
+
+@pytest.mark.parametrize("preparing_s", [0, 5])
+def test_a_program_gets_no_output_from_the_first_second_of_a_run(
+    numbered_outputs, preparing_s
+):
+    follower = Follower()
+    printer = printing.OutputPrinter(follower.call, follower.record, printing.BOTH)
+
+    def printed_after(seconds):
+        follower.call.core.now += seconds
+        spawn(printer.print_more(follower.record))
+        return bool(follower.out)
+
+    follower.apply((1, 1, (Phase.GRANTED, {})))
+    printer.continue_from(printer.place()._replace(run=follower.record.telling_run()))
+    assert not printed_after(0)
+    follower.apply((1, 1, LIVE))
+    assert not printed_after(preparing_s) and not printed_after(0.9)
+    assert printed_after(0.2)

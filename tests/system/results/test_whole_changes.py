@@ -62,6 +62,6 @@ def test_a_fifo_is_made_by_a_direct_run(caller):
 def test_the_output_of_a_run_that_its_delivery_voids_is_not_printed(caller):
     caller.allow_home()
     write(caller.folder, count="0")
-    line = "n=$(cat count); echo $((n + 1)) | tee count; : {}"
+    line = "n=$(($(cat count) + 1)); echo $n >count; echo $n; : {}"
     out = caller.check(f"leoronic_map '{line}' -- 1 2 3 4")
     assert sorted(out.split()) == ["1", "2", "3", "4"]

@@ -43,7 +43,7 @@ LEAVING_THE_TARGETS = [
     "mv data old; mkdir data; mv old/a data",
     "bash clean.sh",
     "ls data/ >list; find . -name '*.tmp' -delete",
-    "du -s data/; chmod -R a+w .",
+    "du -s data/ >/dev/null; chmod -R a+w .",
 ]
 
 
