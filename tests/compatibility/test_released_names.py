@@ -299,7 +299,7 @@ def test_python_classes_and_functions_take_the_same_arguments(old, new):
 
 def test_a_cluster_takes_the_same_options(old, new):
     words = options_of(old, "leoronic_run") | {"--cores", "--memory", "--disk"}
-    keywords = [word.lstrip("-").replace("-", "_") for word in words]
+    keywords = [word[2:].replace("-", "_") for word in words if word[:2] == "--"]
     accepted = set(keywords) - set(python(old, REFUSED, *keywords).split())
     assert len(accepted) > 10
     assert python(new, REFUSED, *(accepted - {"send"})) == ""

@@ -10,7 +10,7 @@ import pytest
 from tests.support.helpers import until
 from tests.support.machines import bare_lan, netlab
 from tests.support.machines.new_lan import equip_laptop, install, new_lan
-from tests.support.versions.releases import V1_4, checkout
+from tests.support.versions.releases import V1_6, checkout
 
 pytestmark = pytest.mark.timeout(1800)  # with debootstrap
 only_old2 = pytest.mark.parametrize("lan", [1], ids=["old2"], indirect=True)
@@ -182,12 +182,12 @@ def test_a_firewall_is_named_and_a_tunnel_for_ssh_does_no_harm(lan):
 def test_a_running_release_is_updated_first(lan):
     laptop, old2 = lan.all[:2]
     stop(laptop)
-    shutil.copytree(str(checkout(V1_4.commit)), str(laptop.user_home / "old"))
+    shutil.copytree(str(checkout(V1_6.commit)), str(laptop.user_home / "old"))
     laptop.own(laptop.user_home)
     type_(laptop, "rm -r .leoronic; cp -p leoronic/.leoronic_cookie old")
     type_(laptop, "bash old/leoronic --background")
     code, said = attempt(laptop, "leoronic join ann@old2")
-    assert code == 1 and "the cluster runs 1.4" in said and "firewall" not in said
+    assert code == 1 and "the cluster runs 1.6" in said and "firewall" not in said
     type_(laptop, "leoronic update && leoronic join ann@old2")
     assert_works(laptop, old2)
 

@@ -16,7 +16,7 @@ from tests.support.figures import within
 from tests.support.helpers import COOKIE, PATIENCE_S
 from tests.support.machines import netlab
 from tests.support.machines.netlab import lab
-from tests.support.versions.releases import V1_2
+from tests.support.versions.releases import V1_6
 from tests.support.versions.updates import give_release
 
 __all__ = ["lab"]
@@ -161,17 +161,17 @@ def test_both_sides_of_a_partition_keep_working_and_agree_soon_after_it_heals(la
 @pytest.mark.parametrize(
     "cookie", [COOKIE, PASSPHRASE.decode()], ids=["made", "phrase"]
 )
-def test_a_node_of_1_2_and_this_version_explain_why_they_do_not_link(lab, cookie):
+def test_the_last_release_and_this_version_explain_why_they_do_not_link(lab, cookie):
     lan = lab(3, is_up=False)
     old, *new = lan.nodes
-    give_release(old, V1_2)
+    give_release(old, V1_6)
     for node in lan.nodes:
         node.give_cookie(cookie)
     old.start()
     lan.start(new)
     for node, other, text in (
         (old, new[0], f"version {PROTOCOL}"),
-        (new[0], old, "1.2"),
+        (new[0], old, "update that node"),
     ):
         expected = other.address + " is not a node of this cluster: it speaks"
         for verb in ("nodes", "doctor"):
@@ -182,4 +182,3 @@ def test_a_node_of_1_2_and_this_version_explain_why_they_do_not_link(lab, cookie
             until(verb + " explains it", lambda: expected in said())  # noqa: B023
             assert text in said()
         assert "another cookie" not in node.told()
-    assert "does not encrypt" in new[0].told()
