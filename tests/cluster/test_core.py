@@ -21,7 +21,7 @@ from records.record import NewTask, Phase
 from tests.support.fakes.core_network import SOUND, Lan, M
 from tests.support.helpers import calls_of
 from tests.support.samples.sample_members import GHOST, A, B, facts, process
-from tests.support.tiers import slow
+from tests.support.tiers import extra, slow
 
 
 @pytest.mark.medium
@@ -285,7 +285,7 @@ FILES = tuple(File("in-%d" % n, "%064x" % n, 9, 0o644) for n in range(100))
         slow({"files": FILES}, id="files"),
         slow({"conditions": ("worker:tag " + "x" * 9000,) * 4}, id="conditions"),
         pytest.param({"command": "\udcff" * 300}, id="odd"),
-        slow({"command": "\U0001f600" * 30000}, id="long"),  # 12 bytes each in JSON
+        extra({"command": "\U0001f600" * 30000}, id="long"),  # 12 bytes each in JSON
         slow({"command": "\udcff" * 120000}, id="longest"),
     ],
 )

@@ -8,6 +8,7 @@ import pytest
 
 from tests.support.clusters.distant_worker import distant_cluster
 from tests.support.pools.workflows import contents, run, start, write_files
+from tests.support.tiers import extra
 
 pytestmark = [
     pytest.mark.slow,
@@ -214,7 +215,7 @@ class TestWithoutViews:
         "files, options, reason",
         [
             (PYTHON, [], "lacks snakemake"),
-            (COMMANDS, ["--leoronic-programs=mine"], "draining"),
+            extra(COMMANDS, ["--leoronic-programs=mine"], "draining"),
         ],
         ids=["no snakemake", "my programs"],
     )

@@ -4,6 +4,8 @@ Each test is in exactly one tier, and each test outside CI in exactly one part o
 `tests/run --rest`, so no mark can put a test where nothing runs it.
 """
 
+import inspect
+import re
 from collections import Counter, defaultdict
 from pathlib import Path
 
@@ -69,6 +71,35 @@ def _rotate(items):
             turns[way] += 1
 
 
+def _thin_directory_views(items):
+    """Move to the extra tier what a directory view only repeats of a full one.
+
+    The two share their code, and the first is used only on request. CI keeps one such
+    test of each file, and those that expect something else of that way.
+    """
+    cases = [each for each in items if _way_of(each) and part_of(each) is None]
+    in_full_view = {_case_of(each) for each in cases if _way_of(each) == "full"}
+    files = set()
+    for item in cases:
+        if _way_of(item) == "directory" and _case_of(item) in in_full_view:
+            if item.path in files and not _names_a_way(item):
+                item.add_marker("extra")
+            files.add(item.path)
+
+
+def _way_of(item):
+    way = item.callspec.params.get("way") if hasattr(item, "callspec") else None
+    return getattr(way, "value", None)
+
+
+def _names_a_way(item):
+    return re.search(r"\b[Ww]ay\b", inspect.getsource(item.function))
+
+
+def _case_of(item):
+    return item.parent, item.originalname, repr({**item.callspec.params, "way": None})
+
+
 def pytest_addoption(parser):
     add = parser.getgroup("leoronic").addoption
     add("--tiers", type=lambda text: text.split(","), help="run only these tiers")
@@ -84,6 +115,7 @@ def pytest_addoption(parser):
 def pytest_collection_modifyitems(config, items):
     option = config.option
     _rotate(items)
+    _thin_directory_views(items)
     if option.tiers:
         items[:] = [item for item in items if tier_of(item) in option.tiers]
     if option.part:

@@ -8,6 +8,7 @@ import subprocess
 import pytest
 
 from tests.support.helpers import copy_program, processes_of, until
+from tests.support.tiers import extra
 
 PATIENCE_S = 60.0  # The demo takes about 5 s on two idle cores.
 
@@ -64,7 +65,7 @@ def test_the_demo_shows_a_cluster_at_work_and_leaves_nothing(tmp_path):
     "seen, number, code",
     [
         ("Three comrades", signal.SIGINT, 130),
-        ("field by field", signal.SIGINT, 130),
+        extra("field by field", signal.SIGINT, 130),
         ("Two ghosts", signal.SIGHUP, 143),
         ("Three comrades", 0, 143),  # The reader exits, as with `| head`
     ],

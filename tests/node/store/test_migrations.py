@@ -30,7 +30,7 @@ from records.encoding import decode, text_of
 from tests.support.clusters.nodes import Member
 from tests.support.helpers import until
 from tests.support.versions.released_state import INPUT, fill
-from tests.support.versions.releases import SINCE_1_2, checkout
+from tests.support.versions.releases import SINCE_1_2, checkout, newest_in_ci
 
 # `start` in this file supplies the last step: a kill just after the migration.
 MIGRATING = {m.__file__ for m in (opening, chain, format1_import, disk)} | {__file__}
@@ -145,7 +145,8 @@ def start_and_die(top, step):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "name", ["format 1", "format 2", *NUMBERED, "former", "set aside", "both"]
+    "name",
+    ["format 1", "format 2", *newest_in_ci(NUMBERED), "former", "set aside", "both"],
 )
 def test_a_kill_at_any_step_of_a_migration_loses_nothing(copy_of, name):
     whole, _ = start(copy_of(name))
