@@ -18,14 +18,10 @@ from tests.support.versions.released_sessions import LAST_RELEASE, SESSIONS, pla
 from tests.support.versions.releases import checkout
 
 node_of = released_sessions.node_of
-# The medium tier runs every fourth session, and CI every second with both functions.
+# The medium tier runs every fourth session.
 TIERED = [
     pytest.param(session, id=session.title, marks=[pytest.mark.slow] if n % 4 else [])
     for n, session in enumerate(SESSIONS)
-]
-SAMPLED = [
-    pytest.param(session, id=session.title, marks=[pytest.mark.extra] if n % 2 else [])
-    for n, session in enumerate(SESSIONS, 1)
 ]
 
 
@@ -36,7 +32,7 @@ def test_a_session_works_with_the_current_version(session, node_of, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("session", SAMPLED)
+@pytest.mark.parametrize("session", SESSIONS, ids=lambda session: session.title)
 def test_a_session_works_with_the_releases_functions_and_the_current_node(
     session, node_of, tmp_path
 ):

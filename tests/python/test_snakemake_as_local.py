@@ -8,7 +8,6 @@ import pytest
 
 from tests.support.clusters.distant_worker import distant_cluster
 from tests.support.pools.workflows import contents, run, start, write_files
-from tests.support.tiers import extra
 
 pytestmark = [
     pytest.mark.slow,
@@ -215,7 +214,7 @@ class TestWithoutViews:
         "files, options, reason",
         [
             (PYTHON, [], "lacks snakemake"),
-            extra(COMMANDS, ["--leoronic-programs=mine"], "draining"),
+            (COMMANDS, ["--leoronic-programs=mine"], "draining"),
         ],
         ids=["no snakemake", "my programs"],
     )

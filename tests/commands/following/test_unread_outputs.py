@@ -105,7 +105,7 @@ def test_a_map_whose_first_task_is_slow_prints_everything():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("size", [extra(100), 300_000])
+@pytest.mark.parametrize("size", [100, 300_000])
 def test_a_map_prints_the_output_of_a_ghost_that_has_left_and_of_cleaned_tasks(size):
     with GhostCluster(2, 1) as cluster:
         (first, second), (ghost,) = cluster.nodes, cluster.ghosts
