@@ -10,7 +10,8 @@ They would if all of these hold for each of them:
    So a task of its job has already succeeded in each way in which it may run, and none
    has needed more than was sent or traced. Programs load other parts for other types of
    files, so that task's value had the same extension. It may also be repeated, since a
-   run that is waiting for one of this machine's files becomes void.
+   run that is waiting for one of this machine's files becomes void. It does not run
+   directly and cannot start to, since no other machine may take over such a run.
 5. No ghost of this machine may run it: that would lose the trace with its link.
 
 Of a large job, samples are examined (job_index.py), and its sums tell the rest of 1.
@@ -69,6 +70,7 @@ _ONLY_ONCE = _Decision(
     PowerOffAnswer.NO, "a task without a name or retries cannot be repeated"
 )
 _ONLY_HERE = _Decision(PowerOffAnswer.NO, "no other machine can take some of the tasks")
+_DIRECT = _Decision(PowerOffAnswer.NO, "tasks run directly in your directory")
 _RELAYS = _Decision(
     PowerOffAnswer.NO, "a ghost that may run the tasks works through this machine"
 )
@@ -312,6 +314,8 @@ class Departure:
         loses_caller = submitter is not None and context.caller_of(record) is None
         if submitter and loses_caller and not (submitter.may_repeat and record.label):
             return _ONLY_ONCE
+        if loses_caller and _may_run_directly(scheduler, record):
+            return _DIRECT
         fitting = self._fitting(context, record)
         if not fitting:  # With a trace, they may fit as they do while the caller is on.
             return _UNTRACED if self._fitting(scheduler, record) else _ONLY_HERE
@@ -359,6 +363,8 @@ def without_dependents(core: Core, records: Iterable[Record]) -> Iterator[Record
 def _needs_caller(scheduler: Scheduler, record: Record) -> bool:
     if record.needs.submitter is None:
         return False
+    if _runs_directly(record):
+        return True
     caller = scheduler.caller_of(record)
     rules = list(SOFTWARE)
     if caller and Pairing(scheduler, caller, record, 0.0).passes([CONDITIONS]):
@@ -371,6 +377,18 @@ def _needs_caller(scheduler: Scheduler, record: Record) -> bool:
     return not any(
         p.passes(rules) and not _outgrows_trace(scheduler, p) for p in pairings
     )
+
+
+def _runs_directly(record: Record) -> bool:
+    return any(record.runs[key].is_direct for key in record.living())
+
+
+def _may_run_directly(scheduler: Scheduler, record: Record) -> bool:
+    """Return whether a task runs directly, or its caller could start it so."""
+    caller = scheduler.caller_of(record)
+    if record.living() or caller is None or not caller.is_open:
+        return _runs_directly(record)
+    return Pairing(scheduler, caller, record, 0.0).choice.way is Way.DIRECT
 
 
 def _outgrows_trace(scheduler: Scheduler, pairing: Pairing) -> bool:
@@ -397,4 +415,4 @@ def _kind_of(record: Record) -> object:
         asks = (asks_of(record), needs.submitter) if is_usual else record.key
     may_repeat = needs.submitter and needs.submitter.may_repeat
     files = needs.disk // DISK_STEP_BYTES, bool(needs.data.unlisted_bytes)
-    return record.label, asks, files, may_repeat
+    return record.label, asks, files, may_repeat, _runs_directly(record)

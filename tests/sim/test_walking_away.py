@@ -9,7 +9,7 @@ import random
 import pytest
 
 from cluster.contents.due_results import DueResults
-from cluster.departure import Departure, PowerOffAnswer
+from cluster.departure import Departure, PowerOffAnswer, without_dependents
 from cluster.replication.adding import Adder
 from records.needs import Needs
 from records.record import NewTask, State
@@ -224,3 +224,25 @@ def test_rare_types_of_files_are_mentioned_instead_of_awaited():
         PowerOffAnswer.NOT_YET,
         PowerOffAnswer.MOSTLY,
     }
+
+
+def test_a_caller_that_runs_tasks_directly_must_stay():
+    """Another machine may take its waiting tasks, but not such a run."""
+    laptop = Laptop({"a": "viewless", "b": "new"})
+    laptop.map(programs=ANY, outside="../out")
+    unfinished, seen = laptop.core.scheduler.unfinished, set()
+
+    def is_over():
+        direct = {
+            record.key
+            for record in unfinished
+            if any(record.runs[key].is_direct for key in record.living())
+        }
+        if direct:
+            seen.update(direct)
+            assert laptop.departure.decide(unfinished) is not PowerOffAnswer.YES
+            safe = without_dependents(laptop.core, unfinished)
+            assert {r.key for r in safe} == {r.key for r in unfinished} - direct
+        return not unfinished
+
+    assert laptop.world.until(is_over, 200) and len(seen) > 1
