@@ -16,8 +16,9 @@ from tests.support.shells import Terminal
 
 MB = 10**6
 RATE = "100mbit"
-# A line that waits for a file of the caller has no view, so others take it on request.
-GATED = "--no-wait", "--programs", "any"
+# A line that waits for a file outside its directory would otherwise run directly.
+IN_COPIES = "--programs", "node"
+GATED = "--no-wait", *IN_COPIES
 
 
 def start(lab, comrades, ghosts=0):
@@ -176,7 +177,7 @@ def test_a_task_is_retried_if_the_store_has_shrunk_since_it_lacked_space(lab):
         node.directory.mkdir()
         lan.start()
         holder = node.add("true", "worker:tag never", "0.in", cwd=home)
-        node.call("leoronic_add", "--name", "hungry", hungry, cwd=home)
+        node.call("leoronic_add", *IN_COPIES, "--name", "hungry", hungry, cwd=home)
         until("the disk has been full", (node.top / "failed").exists)
         node.call("leoronic_del_task", holder)
         node.call("leoronic_clean", holder)
