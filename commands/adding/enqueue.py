@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import re
 import time
-from itertools import count
-from typing import TYPE_CHECKING, Mapping
+from itertools import chain, count
+from typing import TYPE_CHECKING, Iterator, Mapping
 
 from commands.following import lookup, reasons
 from commands.port.call import Call
 from commands.port.errors import CommandError, IdTaken, Refused, UsageError
 from commands.port.wording import amount
-from conditions import ON_ONE_TASK, Condition
+from conditions import ON_COMMANDS, ON_ONE_TASK, Condition
+from node import patterns
 from node.futures import LoopFuture, spawn
 from records.keys import is_name
 from records.record import NewTask, Record
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from cluster.replication.acknowledging import AddProgress
 
 CHECKED_MAX = 10  # of the tasks just added, how many are checked for being impossible
+PATTERNS_MAX = 100  # of one add, which are each compared with the whole queue
 PROGRESS_S = 0.5
 
 
@@ -94,6 +96,7 @@ async def add_to_queue(
     if not tasks:
         call.err("there is nothing to add")
         return []
+    unmatched = [] if is_continuation else await _unmatched(call, tasks)
     outcome: LoopFuture[Acked] = LoopFuture()
 
     def on_added(acked: Acked) -> None:
@@ -115,6 +118,8 @@ async def add_to_queue(
         raise error_class(acked.error, nothing_added=True)
     if acked.note:
         call.err(acked.note)
+    for condition in unmatched[:CHECKED_MAX]:
+        call.err(f"no other task's command matches, so this holds at once: {condition}")
     call.unwaited.update(acked.keys)
     added = [record for record in map(core.queue.records.get, acked.keys) if record]
     if is_tied or is_continuation or is_followed:
@@ -127,6 +132,34 @@ async def add_to_queue(
             name = lookup.title(record)
             call.err(f"{name} was added, but can't start as things are: {obstacle}")
     return added
+
+
+async def _unmatched(call: Call, tasks: list[NewTask]) -> list[Condition]:
+    """Return the new tasks' conditions on commands that no other task matches."""
+    holders: dict[Condition, NewTask] = {}
+    for task in tasks:
+        for condition in task.needs.conditions:
+            if condition.kind in ON_COMMANDS and len(holders) < PATTERNS_MAX:
+                holders.setdefault(condition, task)
+    records = call.core.queue.records
+    newest_first = reversed(records.by_age() if holders else [])
+    others: Iterator[NewTask | Record | None]
+    others = chain(tasks, map(records.get, newest_first))
+    for other in others:
+        if not holders:
+            break
+        for condition, holder in list(holders.items()):
+            if other and other is not holder and _matches(condition, other.command):
+                del holders[condition]
+        await call.checkpoint()
+    return list(holders)
+
+
+def _matches(condition: Condition, command: str) -> bool:
+    try:
+        return patterns.search(condition.argument, command)
+    except TimeoutError:  # The scheduler takes that for a match too.
+        return True
 
 
 async def _show_progress(call: Call, adding: AddProgress) -> None:

@@ -55,7 +55,7 @@ class SharedWay:
                 files.loop.clock() + LINGER_LARGE_S
             )
         elif own:
-            await files.copier.submit(files.copies.remove, self._name, True)
+            await files.copier.submit(files.copies.remove, self._name)
         if not keep and files.remove_idle_copies in files.loop.timers:
             await files.remove_idle_copies()
         return [CollectedRun()]

@@ -5,18 +5,22 @@ write to them. With --keep-names each copy then gets its own name, and a hidden 
 file* beside it names the run. No node that shares the directory can therefore mistake
 a copy for the user's file, or another run's copy for its own.
 
+A copy that its task has changed is a result, and stays under its unique name.
+
 Each path is noted in a file on the state disk before it is created, so that the next
-start can remove whatever a crash left. Every method may block.
+start can remove whatever a crash left. A complete copy is noted again, as "DIGEST SIZE
+PATH". Every method may block.
 """
 
 from __future__ import annotations
 
 import os
+import stat
 from contextlib import suppress
 from functools import lru_cache, partial
 from typing import Callable
 
-from leoronic.shared.file_status import Signature, is_as_written, signature
+from leoronic.shared.file_status import Signature, signature
 from node.contents.content_store import ContentStore
 from node.contents.filesystem import (
     make_directories,
@@ -62,6 +66,7 @@ class Copies:
             else:
                 path = os.path.join(self._directory, unique)
                 self._copy(run, file, path, is_cancelled)
+                self._note_whole(run, file, path)
             if path and is_worth_keeping(file):
                 self._reuse.watch(run, file, path)
 
@@ -69,6 +74,9 @@ class Copies:
         """Note a path that is about to be created for a run."""
         with open(os.path.join(self._notes, run), "ab", 0) as notes:
             notes.write(os.fsencode(path) + b"\0")
+
+    def _note_whole(self, run: str, file: File, path: str) -> None:
+        self.note(run, f"{file.digest} {file.size} {path}")
 
     def _place_with_name(
         self, run: str, file: File, unique: str, is_cancelled: Callable[[], bool]
@@ -86,10 +94,9 @@ class Copies:
         make_directories(folder)
         copy = os.path.join(folder, unique)
         self._copy(run, file, copy, is_cancelled)
-        self.note(run, path)
-        status = os.stat(copy)
+        self._note_whole(run, file, path)
         with open(_owner_file(path), "x") as owner:
-            owner.write(f"{run} {status.st_size} {status.st_mtime_ns}")
+            owner.write(run)
         with open(path, "xb"):  # This fails if someone has created it meanwhile.
             os.replace(copy, path)
         return path
@@ -107,24 +114,32 @@ class Copies:
 
     # --- removing ---------------------------------------------------------------------
 
-    def remove(self, run: str, has_run: bool = False) -> None:
-        """Remove what was placed for a run.
+    def remove(self, run: str, has_crashed: bool = False) -> None:
+        """Remove what was placed for a run, except the copies that have changed.
 
-        A file with a kept name that has changed goes only if the run ended here: after
-        a crash, the change may be the user's.
+        Such a copy gives up a kept name, which the next task may need. After a crash it
+        does not, because the change may be the user's.
         """
-        self._reuse.forget(run)
+        untouched = self._reuse.forget(run)
         notes = os.path.join(self._notes, run)
         with suppress(OSError), open(notes, "rb") as file:
-            for path in reversed(os.fsdecode(file.read()).split("\0")[:-1]):
+            contents: dict[str, str] = {}  # "DIGEST SIZE" or "", by path
+            for note in os.fsdecode(file.read()).split("\0")[:-1]:
+                content, slash, path = note.partition("/")
+                contents[slash + path] = content
+            for path, content in reversed(list(contents.items())):
                 with suppress(OSError, ValueError):
-                    self._remove(path, run, has_run)
+                    is_intact = path in untouched or _has_content(path, content)
+                    if not os.path.basename(path).startswith((run, "." + run)):
+                        _remove_kept_name(path, run, is_intact, has_crashed)
+                    elif is_intact or not content:
+                        remove_tree(path)
             os.unlink(notes)
 
     def recycle(self, run: str) -> None:
         """Like `remove` for a run that has ended, but keep untouched large copies."""
         self._reuse.keep(run)
-        self.remove(run, has_run=True)
+        self.remove(run)
 
     def remove_idle(self) -> None:
         """Remove the copies that `recycle` has kept."""
@@ -134,21 +149,6 @@ class Copies:
     def noted_runs(self) -> list[str]:
         """Return the names of all runs that have something placed."""
         return [name for name in os.listdir(self._notes) if name.startswith(RUN_PREFIX)]
-
-    def _remove(self, path: str, run: str, has_run: bool) -> None:
-        if os.path.basename(path).startswith((run, "." + run)):
-            remove_tree(path)
-            return
-        owner = ""
-        with suppress(OSError), open(_owner_file(path)) as file:
-            owner = file.read()
-        if not owner.startswith(run):
-            os.rmdir(path)  # It is a directory that was made for a copy.
-            return
-        os.unlink(_owner_file(path))
-        size, time_ns = map(int, owner.split()[1:])
-        if has_run or is_as_written(path, size, time_ns):
-            os.unlink(path)
 
     # --- conditions -------------------------------------------------------------------
 
@@ -175,6 +175,34 @@ class Copies:
         if os.path.commonpath([top, folder]) != top:
             raise ValueError(f"{name} leads out of {self._directory}")
         return os.path.join(folder, os.path.basename(name))
+
+
+def _has_content(path: str, content: str) -> bool:
+    """Return whether a path is certainly a file with some "DIGEST SIZE"."""
+    with suppress(OSError, ValueError):
+        digest, size = content.split()
+        status = os.lstat(path)
+        if stat.S_ISREG(status.st_mode) and status.st_size == int(size):
+            return digest_of_all(pieces_of(path)) == digest
+    return False
+
+
+def _remove_kept_name(path: str, run: str, is_intact: bool, has_crashed: bool) -> None:
+    """Remove a copy with its own name, or a directory that was made for one."""
+    owner = ""
+    with suppress(OSError), open(_owner_file(path)) as file:
+        owner = file.read()
+    if not owner.startswith(run):
+        os.rmdir(path)
+        return
+    folder, name = os.path.split(path)
+    try:
+        if is_intact:
+            os.unlink(path)
+        elif not has_crashed:
+            os.rename(path, os.path.join(folder, f"{run}-{name}"))
+    finally:
+        os.unlink(_owner_file(path))
 
 
 @lru_cache(maxsize=DIGESTS_CACHED)

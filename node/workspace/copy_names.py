@@ -7,8 +7,9 @@ import re
 from collections import Counter
 from typing import Callable, Sequence
 
-EXTENSION = re.compile(r"(?<=[^.])(\.tar)?\.[\w+-]{1,16}$")
+NAME_CHARS_MAX = 50  # of a file's own name in its copy's; each may take four bytes
 CONTEXT_CHARS = 20  # of the command, on each side of a name in a warning
+_CONTINUED = re.compile(r"\w$|(?:~|\$HOME|\$\{HOME\})\"?/")  # No copy is found there.
 
 
 def kept_name(name: str) -> str:
@@ -22,9 +23,13 @@ def kept_name(name: str) -> str:
 
 
 def unique_name(run: str, index: int, name: str) -> str:
-    """Return the name of a run's copy of one file. It keeps the extension."""
-    extension = EXTENSION.search(os.path.basename(name))
-    return f"{run}-{index}{extension.group() if extension else ''}"
+    """Return the name of a run's copy of one file. It needs no quotes.
+
+    It ends like the file's own name, so programs find the extension, and the user
+    recognises what a task has made of the file.
+    """
+    own = re.sub(r"[^\w.+-]", "_", os.path.basename(name))
+    return f"{run}-{index}-{own[-NAME_CHARS_MAX:]}"
 
 
 def renames(
@@ -33,16 +38,19 @@ def renames(
     """Put unique names into a command. Return it, and warnings for the user.
 
     Names are replaced literally, longest first and in one pass. A file is recognised
-    by its name as given, and by its last part if no other file has the same.
+    by its name as given, with or without a leading ./, and by its last part if no other
+    file has the same. A path stays a path, since bash looks other commands up on PATH.
     """
     index_of: dict[str, int] = {}
     for index, name in enumerate(files):
         index_of.setdefault(name, index)
     uses = Counter(map(os.path.basename, index_of))
     for name, index in list(index_of.items()):
+        index_of.setdefault(os.path.normpath(name), index)
         if uses[os.path.basename(name)] == 1:
             index_of.setdefault(os.path.basename(name), index)
     index_of.pop("", None)
+    index_of.pop(".", None)
     if not index_of:
         return command, []
     warnings = []
@@ -51,9 +59,10 @@ def renames(
         name, (start, end) = match.group(), match.span()
         before = re.split(r"\s", command[max(start - CONTEXT_CHARS, 0) : start])[-1]
         after = re.split(r"\s", command[end : end + CONTEXT_CHARS])[0]
-        if re.search(r"\w$", before) or re.match(r"\w", after):
+        if _CONTINUED.search(before) or re.match(r"\w", after):
             warnings.append(f"{name} is also replaced inside {before}{name}{after}")
-        return unique(index_of[name])
+        is_path = "/" in name and not re.search(r"[\w/]$", before)
+        return ("./" if is_path else "") + unique(index_of[name])
 
     longest_first = sorted(index_of, key=len, reverse=True)
     renamed = re.sub("|".join(map(re.escape, longest_first)), replace, command)

@@ -38,7 +38,10 @@ class Copy(NamedTuple):
 
     def is_untouched(self) -> bool:
         """Return whether it is unchanged and has no second name."""
-        status = os.lstat(self.path)
+        try:
+            status = os.lstat(self.path)
+        except OSError:
+            return False
         return has_signature(status, self.signature) and status.st_nlink == 1
 
 
@@ -99,9 +102,9 @@ class Reuse:
             with suppress(OSError):
                 os.unlink(copy.path)
 
-    def forget(self, run: str) -> None:
-        """Forget the copies of a run, which are being removed."""
-        self._in_use.pop(run, None)
+    def forget(self, run: str) -> set[str]:
+        """Forget the copies of a run; return the paths of the untouched ones."""
+        return {copy.path for copy in self._in_use.pop(run, ()) if copy.is_untouched()}
 
     def forget_idle(self) -> None:
         """Forget the idle copies, which are being removed."""

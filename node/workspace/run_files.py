@@ -76,7 +76,7 @@ class RunFiles:
             for thread in threads:
                 thread.close(wait_s)
             for run in self.copies.noted_runs():
-                self.copies.remove(run, has_run=True)
+                self.copies.remove(run)
 
         threads = list(self.threads)
         self.copier.do(remove_all)
@@ -85,7 +85,7 @@ class RunFiles:
     def _clear(self, names: list[str]) -> None:
         """Remove what a crash has left."""
         for run in set(names).intersection(self.copies.noted_runs()):
-            self.copies.remove(run)
+            self.copies.remove(run, has_crashed=True)
         for name in names:
             if name.startswith(OVERFLOW_PREFIX):
                 os.unlink(os.path.join(self.notes, name))

@@ -496,6 +496,26 @@ def test_the_original_conditions_need_no_prefix(comrade):
     assert "one of" in refused(comrade, "add_task", *task(CONDITIONS="has_gpu"))
 
 
+def test_the_add_says_that_a_condition_matches_no_other_task(comrade):
+    def said(*words):
+        answer = comrade.ask(*words)
+        assert answer.code == 0
+        return [text.rpartition(" ")[2] for text in answer.err if "at once" in text]
+
+    def add(condition, command="true"):
+        return said("add_task", "0", "1", "0", "true", condition, "", command)
+
+    comrade.end(comrade.add("sleep 1"))
+    assert add("all_with_cmd_done sleep") == []
+    assert add("all_with_cmd_done slepe; queue:all_with_cmd_ok ^x") == ["slepe", "^x"]
+    assert add("all_with_cmd_done itself", "echo itself") == ["itself"]
+    assert said("add", "--no-send", "--if", "all_with_cmd_done no", "true") == ["no"]
+    lines = "0 1 0 true 'all_with_cmd_done later' '' true\n0 1 0 true '' '' later"
+    assert said("add_tasks_from_str", lines) == []
+    comrade.settle()
+    assert any(record.state.value == "running" for record in comrade.records()[2:3])
+
+
 def test_a_terminal_is_told_how_to_see_the_output(comrade):
     for verb, words in [
         ("add_task", task()),

@@ -27,22 +27,27 @@ def rename(command, *names):
 
 def test_names_are_replaced_literally_longest_first_and_in_one_pass():
     assert rename("cat a.txt b", "a.txt", "b") == ("cat U0 U1", [])
-    assert rename("x d/in.c in.c", "d/in.c") == ("x U0 U0", [])
+    assert rename("x d/in.c in.c", "d/in.c") == ("x ./U0 U0", [])
     assert rename("in.csv in.c", "in.c", "in.csv") == ("U1 U0", [])
     assert rename("U1 a", "a", "U1") == ("U1 U0", [])
     assert rename("a.c abc", "a.c") == ("U0 abc", [])
-    assert rename("x/a.c y/a.c a.c", "x/a.c", "y/a.c") == ("U0 U1 a.c", [])
-    assert rename("x/a.c a.c", "x/a.c", "a.c") == ("U0 U1", [])
+    assert rename("x/a.c y/a.c a.c", "x/a.c", "y/a.c") == ("./U0 ./U1 a.c", [])
+    assert rename("x/a.c a.c", "x/a.c", "a.c") == ("./U0 U1", [])
+    assert rename("d/x ./d/x $PWD/d/x", "./d/x") == ("./U0 ./U0 $PWD/U0", [])
+    assert rename("~/bin/x", "/home/ann/bin/x")[1] == [
+        "x is also replaced inside ~/bin/x"
+    ]
     command, warnings = rename("echo main.c in.c2 -in.c xin.c", "in.c")
     assert command == "echo maU0 U02 -U0 xU0"
     assert [w.split()[-1] for w in warnings] == ["main.c", "in.c2", "xin.c"]
 
 
-def test_unique_names_keep_the_extension():
-    names = {"a.tar.gz": ".tar.gz", "a.txt": ".txt", "d.d/a": "", ".hidden": ""}
-    names.update({"a.b c": "", "a.": "", "x/y.c++": ".c++", "a.$(id)": ""})
-    for name, extension in names.items():
-        assert unique_name("run", 3, name).endswith("-3" + extension), name
+def test_unique_names_end_like_the_own_name_and_need_no_quotes():
+    names = {"a.tar.gz": "a.tar.gz", "d.d/a": "a", "x/é.c++": "é.c++"}
+    names.update({"a b.c": "a_b.c", "a.$(id)": "a.__id_", "\udcff'.x": "__.x"})
+    names["long" * 60 + ".txt"] = ("long" * 60 + ".txt")[-50:]
+    for name, ending in names.items():
+        assert unique_name("run", 3, name) == "run-3-" + ending
     assert unique_name("a", 0, "x") != unique_name("b", 0, "x")
 
 

@@ -26,7 +26,7 @@ class Runs:
         file = File("scene", self.contents.keep([data], len(data)), len(data), 0o644)
         needs = Needs(files=(file,), keep_names=self.keep_names)
         self.copies.place(run_name(key), needs, bool)
-        return self.work / ("scene" if self.keep_names else run_name(key) + "-0")
+        return self.work / ("scene" if self.keep_names else run_name(key) + "-0-scene")
 
     def left(self):
         return [*self.work.iterdir(), *self.notes.iterdir()]
@@ -83,3 +83,28 @@ def test_an_idle_copy_is_replaced_by_another_file_and_removed_after_a_crash(runs
     for run in restarted.noted_runs():
         restarted.remove(run)
     assert not runs.left()
+
+
+@pytest.mark.parametrize("data", [b"", b"small", DATA], ids=len)
+@pytest.mark.parametrize("ending", ["remove", "recycle"])
+def test_a_changed_copy_stays_under_a_name_that_shows_what_it_was(runs, data, ending):
+    path = runs.place("1", data)
+    status = path.stat()
+    path.write_bytes(data.upper() or b"x")
+    os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
+    getattr(runs.copies, ending)(run_name("1"))
+    (left,) = runs.left()
+    assert left.name.endswith("-scene") and left.read_bytes() == (data.upper() or b"x")
+    unchanged = runs.place("2", data)
+    unchanged.chmod(0o755)
+    unchanged.touch()
+    runs.copies.remove(run_name("2"))
+    assert runs.left() == [left]
+
+
+def test_after_a_crash_a_changed_copy_keeps_its_name(runs):
+    path = runs.place("1")
+    path.write_bytes(b"the user's")
+    restarted = Copies(str(runs.work), str(runs.notes), runs.contents)
+    restarted.remove(run_name("1"), has_crashed=True)
+    assert runs.left() == [path] and path.read_bytes() == b"the user's"

@@ -140,7 +140,7 @@ def test_a_catastrophic_regex_freezes_nothing(node):
     assert node.wait() == 0
 
 
-def test_files_are_copied_under_unique_names_and_then_removed(node):
+def test_files_are_copied_under_unique_names_and_stay_only_if_changed(node):
     elsewhere = node.top / "else where"
     elsewhere.mkdir()
     script, data = elsewhere / "my tool.sh", elsewhere / "data.csv"
@@ -166,9 +166,53 @@ def test_files_are_copied_under_unique_names_and_then_removed(node):
         assert "No such file" in lines[4] and lines[2] in lines[5:]
         assert node.row(task)["files"] == ["data.csv", str(script)]
         names.add(lines[2])
-    assert len(names) == 2 and os.listdir(str(node.directory)) == ["go"]
+    assert len(names) == 2 and set(os.listdir(str(node.directory))) == {"go", *names}
     assert data.read_text() == "changed since"
     shutil.rmtree(str(elsewhere))
+
+
+@pytest.mark.parametrize(
+    "files, command",
+    [
+        ("./run.sh", "./run.sh"),
+        ("run.sh", "./run.sh"),
+        ("bin/run.sh", "true && bin/run.sh"),
+        ("./bin/run.sh", "env bin/run.sh"),
+        ("HERE/run.sh", "HERE/run.sh"),
+        ("../NAME/run.sh", "'../NAME/run.sh'"),
+    ],
+)
+def test_a_script_among_the_files_runs_by_its_path(node, tmp_path, files, command):
+    (tmp_path / "bin").mkdir()
+    for script in (tmp_path / "run.sh", tmp_path / "bin/run.sh"):
+        script.write_text("#!/bin/sh\necho ran")
+        script.chmod(0o755)
+    files, command = (
+        text.replace("HERE", str(tmp_path)).replace("NAME", tmp_path.name)
+        for text in (files, command)
+    )
+    assert node.run(command, files=files, cwd=tmp_path) == b"ran\n"
+    assert os.listdir(str(node.directory)) == []
+
+
+@pytest.mark.parametrize("options", ["", "--keep-names"])
+@pytest.mark.parametrize(
+    "command, ending, text",
+    [
+        ("echo y >>a.txt", "a.txt", "x\ny\n"),
+        ("sed -i s/x/y/ a.txt; false", "a.txt", "y\n"),
+        ("mv a.txt a.txt.old", "a.txt.old", "x\n"),
+    ],
+)
+def test_what_a_task_makes_of_a_file_is_collected_under_a_telling_name(
+    node, tmp_path, options, command, ending, text
+):
+    (tmp_path / "a.txt").write_text("x\n")
+    node.wait(node.add(command, files="a.txt", options=options, cwd=tmp_path))
+    node.call("leoronic_get_all_files", "all", cwd=tmp_path)
+    (collected,) = (tmp_path / "all").glob("*/[!.]*")
+    assert collected.name.endswith(ending) and collected.read_text() == text
+    assert node.run("cat a.txt", files="a.txt", options=options, cwd=tmp_path) == b"x\n"
 
 
 def test_keep_names_keeps_the_names_and_never_overwrites_a_file(node, tmp_path):
