@@ -81,10 +81,21 @@ def read_values(data: bytes, encoding: str = "", nul: bool = False) -> list[str]
     from Windows, which has a byte order mark or CRLF after every line.
     """
     if nul or (not encoding and _is_from_print0(data)):
+        if not nul and (b"\n\0" in data or data.count(b"\n") >= data.count(b"\0")):
+            raise TextError(
+                "has both line ends and NUL bytes. If NUL ends each value, add -0. "
+                "If each line is a value, pipe it through: tr -d '\\0'"
+            )
         errors = "strict" if encoding else "surrogateescape"
         values = data.decode(encoding or "utf-8", errors).split("\0")
         return values if values[-1] else values[:-1]
-    is_text = encoding or data.startswith(BOM_UTF8) or b"\0" in data
+    if b"\0" in data and not encoding:
+        line = data.partition(b"\0")[0].count(b"\n") + 1
+        raise NotText(
+            f"is not UTF-8 text in line {line}, which has a NUL byte. If NUL ends each "
+            "value, add -0. Otherwise, save it as plain text in UTF-8"
+        )
+    is_text = encoding or data.startswith(BOM_UTF8)
     text = (
         decode(data, encoding) if is_text else data.decode("utf-8", "surrogateescape")
     )

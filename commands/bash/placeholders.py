@@ -21,11 +21,10 @@ the same means: the directory's name is treated as one more placeholder.
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
 from enum import Enum
-from typing import Callable, Mapping, Sequence
+from typing import Mapping, Sequence
 
 from commands.bash import known_programs, syntax
 from commands.bash.repeated_words import NotRepeatable, find_repeated
@@ -68,8 +67,9 @@ def directory_of(value: str) -> str:
 
 
 def without_extension(value: str) -> str:
-    """Remove the extension; a name such as .bashrc has none."""
-    return os.path.splitext(value)[0]
+    """Remove the extension. As in GNU parallel, .bashrc is nothing else."""
+    stem, dot, extension = value.rpartition(".")
+    return stem if dot and "/" not in extension else value
 
 
 class ValuePlaceholder(NamedTuple):
@@ -92,7 +92,6 @@ class Fields(NamedTuple):
 
     columns: int = 0  # {1} to {columns}
     names: Mapping[str, int] = {}  # the column of each {name}
-    stem: Callable[[str], str] = without_extension
     kind: RowKind = RowKind.COLUMNS
 
     def pattern(self) -> str:
@@ -130,7 +129,7 @@ class Fields(NamedTuple):
             return directory_of(value)
         if part.startswith("/"):
             value = value.rpartition("/")[2]
-        return self.stem(value) if part.endswith(".") else value
+        return without_extension(value) if part.endswith(".") else value
 
 
 class _Context(NamedTuple):

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from enum import Enum
+from shlex import quote
 from typing import NamedTuple, Sequence
 
 WORDS_MAX = 100  # that are examined; only a program gives more
@@ -44,8 +45,10 @@ class Counterpart(NamedTuple):
         """Return the advice as plain text, with the user's value if that is simple."""
         text = self.advice.replace("`", "")
         simple = r"[1-9][0-9]*" if self.metavar == "N" else r"\w[\w./-]*"
+        if self.metavar == "C":  # a character, or its escape
+            simple = r"[ -~]|\\[t0]"
         if self.metavar.isupper() and re.fullmatch(simple, value):
-            return re.sub(rf"(?<= ){self.metavar}\b", value, text)
+            return re.sub(rf"(?<= ){self.metavar}\b", lambda _: quote(value), text)
         return text
 
 
@@ -78,7 +81,7 @@ COUNTERPARTS = (
         ("-C --colsep", "' '", "use bash: `'read -r a b <<<{}; COMMAND \"$a\" \"$b\"'`",
          r"( |\\s)\+?"),
         ("--trim", "lr", "use bash: `'read -r x <<<{}; COMMAND \"$x\"'`"),
-        ("--skip-first-line", "", "pipe the values through `tail -n +2`"),
+        ("--skip-first-line --skip", "", "pipe the values through `tail -n +2`"),
         ("--header", ":", "write `--header` alone, with `--csv` or `--pipepart`",
          r":|\d+"),
         ("--pipe --spreadstdin --round-robin", "",
@@ -98,7 +101,7 @@ COUNTERPARTS = (
         ("--halt", "never", "not needed", "never|0"),
         ("--halt-on-error", "WHEN", "write `--halt` alone"),
         ("--joblog", "FILE",
-         "not needed, even for `--resume`. For a log: `leoronic_get_queue --csv`"),
+         "not needed, even for `--resume`. For a log: `leoronic_get_queue --csv JOB`"),
         ("--resume-failed --retry-failed", "",
          "write `--resume`, or type: `leoronic_retry JOB`"),
         ("--tagstring", "TEXT", "write `--tag`, or " + _TAGGED),
@@ -138,7 +141,7 @@ COUNTERPARTS = (
         ("{-1}", "", "count from the first list: `{1}`, `{2}`", r"\{-\d[./]{0,2}\}"),
         ("{=...=} {..} {+.} {##}", "",
          "use bash: `'x={}; COMMAND \"${x%.tar.gz}\"'`",
-         r"\{\d*=.{1,200}?=\}|\{(/?\.\.\.?|\+[./]+|##)\}"),
+         r"\{\d*=.{0,200}?=\}|\{(/?\.\.\.?|\+[./]+|##)\}"),
     ),
     *_rows(
         Topic.SLURM,

@@ -28,8 +28,6 @@ from records.record import NewTask
 # can contain it, because every {} there is a placeholder.
 _SENT = "{}"
 _ANY_NAME = "leoronic-0123456789ab"  # like a unique name, it needs no quotes
-# Unlike leoronic_map, this command has always treated .bashrc as all extension.
-_FIELDS = Fields(stem=lambda value: re.sub(r"\.[^/.]*\Z", "", value))
 
 
 @lists_options("add_sweep", besides="add_task")
@@ -73,7 +71,7 @@ async def add_sweep(call: Call) -> None:
 
 def _template(command: str) -> Template:
     try:
-        return Template(command, _FIELDS)
+        return Template(command, Fields())
     except PlaceholderError as error:
         raise UsageError(str(error)) from None
 
@@ -124,6 +122,6 @@ class _Sweep:
 
     def _fill_name(self, number: int, value: str) -> str:
         def part(found: re.Match[str]) -> str:
-            return _FIELDS.texts(ValuePlaceholder(found[1]), number, [value])[0]
+            return Fields().texts(ValuePlaceholder(found[1]), number, [value])[0]
 
         return SIMPLE.sub(part, self.name)

@@ -30,6 +30,7 @@ from records.compat import NamedTuple
 _PART = r"(?:\.|/|//|/\.)?"
 # What looks like a placeholder with a key: {2}, {name}, {name/.}, but not ${name}.
 KEYED = re.compile(rf"(?<![$\\])\{{([^{{}}\n,$'\"]+?){_PART}\}}")
+_POSITION = re.compile(r"(?<![$\\])\{([1-9][0-9]?)([./]{0,2})\}")
 COMPARISONS_MAX = 20_000  # of a key with a column, in search of a misspelling
 COLUMNS_SHOWN = 20
 _FOR_VALUES = (
@@ -61,6 +62,28 @@ def unusual_names(command: str, columns: Sequence[str]) -> dict[str, int]:
         if re.search(r"[^\W\d]", name)
         if re.search(re.escape("{" + name) + _PART + "}", command)
     }
+
+
+def uses_positions(command: str, count: int) -> bool:
+    """Return whether numbers in braces mean some of a task's `count` values.
+
+    In a pattern they may be counts instead. A command that leaves that open is refused.
+    """
+    unclear = ""
+    for found in _POSITION.finditer(command):
+        before = command[max(found.start() - 20, 0) : found.start()]
+        if int(found[1]) > count:
+            continue
+        if found[1] == "1" or found[2] or not re.search(r"[]\w.)@]\Z", before):
+            return True
+        if not re.search(r"(?:[])]|\\\w)\Z", before):
+            unclear = found[1]
+    if unclear:
+        raise UsageError(
+            f"{{{unclear}}} may be a value, or a count for the program. For the value, "
+            f"put a quote before it, as in x''{{{unclear}}}. {_as_text(unclear)}"
+        )
+    return False
 
 
 class _Argument(NamedTuple):

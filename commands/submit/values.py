@@ -27,7 +27,7 @@ from commands.port.call import Call
 from commands.port.caller import CallerUnable
 from commands.port.errors import UsageError, invalid_argument, reading_text
 from commands.port.wording import counted, quoted
-from commands.submit.braces import KEYED, check_keys, unusual_names
+from commands.submit.braces import KEYED, check_keys, unusual_names, uses_positions
 from node import text
 from records.compat import NamedTuple
 from records.needs import File
@@ -38,7 +38,6 @@ TABLE_OPTIONS = ("--separator", "--header", "--no-header")
 PIECE_OPTIONS = ("--block", "--record-lines", "--record-start", "--header-lines")
 POSITIONS_MAX = 99  # {1}, {2} and so on, with --max-args
 PROBED_MAX = 100  # values that are looked up on the disk, to settle their line ends
-_POSITION = re.compile(r"(?<![$\\])\{([1-9][0-9]?)[./]{0,2}\}")
 _IN_WORKSPACE = re.compile(r"(?:^|/)\.leoronic-[0-9a-f]{12}(?:/|$)")
 _OWN_DASHES = (
     "If that is the command's own, put the whole command in quotes, with {} where the "
@@ -152,12 +151,9 @@ def _end_of_command(options: Options, is_piped: bool) -> int:
 
 
 def _group_fields(options: Options, words: Row, has_lists: bool) -> Fields:
-    """Return the placeholders for one list of values.
-
-    Without :::, only a {1} shows that numbers in braces are not meant for a program.
-    """
+    """Return the placeholders for one list of values."""
     size = options.number("--max-args")
-    has_positions = has_lists or (size and "1" in _POSITION.findall(" ".join(words)))
+    has_positions = has_lists or uses_positions(" ".join(words), size)
     columns = min(size or 1, POSITIONS_MAX) if has_positions else 0
     return Fields(columns, kind=RowKind.GROUP if size > 1 else RowKind.COLUMNS)
 
@@ -245,6 +241,7 @@ async def _one_list(
         values, digest = await from_stdin(
             call, "-0" in options, options.get("--encoding")
         )
+        _check_delimiter(options, values)
     is_one_line = len(values) == 1 and "-0" not in options
     if "--max-args" in options and is_one_line and " " in values[0]:
         if not await _first_existing(call, values):
@@ -389,7 +386,19 @@ async def _from_file(call: Call, path: str, options: Options) -> tuple[list[str]
             raise
         raise CallerUnable(f"{error}. For an array, {array.advice_for()}") from None
     encoding = options.get("--encoding")
-    return await _read_list(call, quoted(path), data, "-0" in options, encoding)
+    read = await _read_list(call, quoted(path), data, "-0" in options, encoding)
+    _check_delimiter(options, read[0])
+    return read
+
+
+def _check_delimiter(options: Options, values: Row) -> None:
+    """Refuse a -d at which xargs would split a list, although it is a valid size."""
+    word = options.get("-d")
+    if len(word) == 1 and word.isdigit() and any(word in value for value in values):
+        raise UsageError(
+            f"-d {word} may be a delimiter, or the disk space in bytes. To split the "
+            f"list, pipe it through: tr {word} '\\n'. For the space, write -d {word}B"
+        )
 
 
 async def _read_file(call: Call, path: str) -> bytes:

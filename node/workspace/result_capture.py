@@ -289,8 +289,4 @@ def _omissions(
         made = [path.lstrip("/") for path in made]
         for pattern in patterns:
             if not any(_matches(path, [pattern]) for path in made):
-                note = f"--results {pattern} matches nothing that the task wrote"
-                if "*" not in pattern:  # In GNU parallel, it names a folder of outputs.
-                    note += ". To save a map's outputs, drop it and write: "
-                    note += "'mkdir -p out; COMMAND {} >out/{#}'"
-                yield note
+                yield f"--results {pattern} matches nothing that the task wrote"

@@ -166,7 +166,7 @@ def test_a_value_that_is_the_whole_command_of_a_shell_is_run(tmp_path):
         ("a", "a a . a 7"),
         ("a/b/", "a/b/ '' a '' 7"),
         ("/a", "/a a / a 7"),
-        ("d.x/.rc", "d.x/.rc .rc d.x .rc 7"),
+        ("d.x/.rc", "d.x/ .rc d.x '' 7"),
     ],
 )
 def test_placeholders_select_the_parts_of_a_path(value, parts):
