@@ -63,6 +63,7 @@ from node.version import VERSION
 from records.record import UNFINISHED, Record, State
 from records.units import format_size
 from roles import getting_cookie
+from roles.job_clock import JobClock
 from roles.machine import Machine
 from roles.output_readers import serve_readers
 from roles.starting import Startup
@@ -138,6 +139,7 @@ class Comrade(Machine[Core]):
         node_id = facts.get("node_id") or os.urandom(8).hex()
         me = self.identity(node_id, writer, int(facts.get("starts", "0")) + 1)
         core = Core(me, self._searcher.search)
+        self._job_clock = JobClock(core)
         store.follow(core)
         core.load(store.load(), store.meta)
         store.tidy()
@@ -215,6 +217,7 @@ class Comrade(Machine[Core]):
     def tick(self) -> float:
         """Wake the verbs that wait for a change, then do what is due."""
         self._searcher.begin_turn()
+        self._job_clock.note_ends()
         queue = self.core.queue
         members = self.core.members
         has_new_members = self._members_version != members.version

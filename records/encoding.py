@@ -193,6 +193,7 @@ FIELDS: dict[str, tuple[str, Parser[object]]] = {  # JSON name -> attribute of R
     "lost": ("lost_attempt", NUMBER),
     "won": ("winner", _run_key),
     "waits": ("waits", NUMBER),
+    "over": ("job_end", real),
     "map": ("template", text_to(COMMAND_BYTES_MAX)),
     "to": ("output", _output_file),
     "val": ("value", text_to(COMMAND_BYTES_MAX)),

@@ -8,7 +8,7 @@ may be merged in any order, any number of times:
     cancelled, brought, accepted              the greater value
     setbacks with undelivered                 the greater pair
     lost_attempt, winner, waits               the greater value
-    template, output                          the greater value
+    template, output, job_end                 the greater value
     aliases                                   the union, with both serials
     runs                                      joined key by key
 
@@ -61,6 +61,7 @@ def absorb(one: Record, other: Record) -> Record:
     older.lost_attempt = max(older.lost_attempt, newer.lost_attempt)
     older.winner = max(older.winner, newer.winner)
     older.waits = max(older.waits, newer.waits)
+    older.job_end = max(older.job_end, newer.job_end)
     older.template = max(older.template, newer.template)
     older.output = max(older.output, newer.output)
     runs = dict(older.runs)

@@ -373,7 +373,7 @@ class Record:
         "key order adder added name label origin home command needs value "
         "account deleted given_up upheld brought undelivered lost_attempt winner runs "
         "released cancelled waits template output setbacks accepted "
-        "serial aliases siblings awaited "
+        "serial aliases siblings awaited job_end "
         "state digest text same group_shape"
     ).split()
 
@@ -406,6 +406,7 @@ class Record:
         # How often a retry has accepted other disks than those of the add, and which.
         self.accepted: tuple[int, Disks] = (0, ())
         self.waits = 0  # of a job's first task: odd while the job is uncollected
+        self.job_end = 0.0  # of a job's first task; see roles/job_clock.py
         self.output = NO_OUTPUT_FILE  # of the oldest task that a map prints
         # These two are set only for tasks with second copies of a run; see `is_reserve`
         # and `telling_run`.

@@ -7,6 +7,7 @@ import re
 SIZE_BYTES_MAX = 2**63 - 1  # what SQLite and 64-bit counters hold
 SIZE_UNITS = {"": 1, "K": 2**10, "M": 2**20, "G": 2**30, "T": 2**40}
 DURATION_S_MAX = 100 * 365 * 86400.0
+PRECISE_S = 10.0  # a shorter time may be shown with its fraction
 DURATION_UNITS_S = {"d": 86400, "h": 3600, "m": 60, "s": 1}
 
 _SIZE = r"([0-9]{1,19})(?:(?:([.,])([0-9]{1,9}))?([KMGT])(?:I?B)?|B)?"
@@ -71,3 +72,8 @@ def format_duration(seconds: float) -> str:
             major, rest = divmod(whole, DURATION_UNITS_S[unit])
             return f"{major}{unit}{rest // DURATION_UNITS_S[minor]:02d}{minor}"
     return f"{whole}s"
+
+
+def format_precisely(seconds: float, digits: int = 1) -> str:
+    """Like `format_duration`, but a short time has its fraction."""
+    return f"{seconds:.{digits}f}s" if seconds < PRECISE_S else format_duration(seconds)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache, partial
-from getopt import GetoptError, getopt
+from getopt import GetoptError, getopt, gnu_getopt
 from typing import Sequence, Tuple
 
 from commands.port.errors import invalid_argument, parse_argument, parse_seconds
@@ -36,10 +36,13 @@ class _Grammar(NamedTuple):
     meanings: dict[str, TaskOption]  # by spelling
 
 
-def split(verb: str, words: Sequence[str]) -> tuple[Given, list[str]]:
-    """Return a verb's leading options and the other words. Raises GetoptError."""
+def split(
+    verb: str, words: Sequence[str], is_anywhere: bool = False
+) -> tuple[Given, list[str]]:
+    """Return a verb's options, which usually lead, and the rest. Raises GetoptError."""
     short, long, meanings = _grammar(verb)
-    pairs, rest = getopt(list(words[:OPTION_WORDS_MAX]), short, long)
+    read = gnu_getopt if is_anywhere else getopt
+    pairs, rest = read(list(words[:OPTION_WORDS_MAX]), short, long)
     if not rest and len(words) > OPTION_WORDS_MAX:
         raise GetoptError("there are too many options")
     given = tuple((meanings[spelling], value) for spelling, value in pairs)

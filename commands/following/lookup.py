@@ -80,6 +80,18 @@ async def match(call: Call, word: str) -> Match:
     return Match(newest_tries(call, tries.keys), label)
 
 
+async def job(call: Call, word: str) -> str:
+    """Return the label of the job that a word means, or of that task's job."""
+    label = call.core.queue.last_under(word)
+    try:
+        label = label or (await match(call, word)).records[0].label
+    except Refused as error:
+        raise Refused(str(error).replace("is no task", "is no job", 1)) from None
+    if not label:
+        raise Refused(f"{quoted(word)} is in no job. See: leoronic_get_queue {word}")
+    return label
+
+
 async def id_or_name(call: Call, word: str) -> str:
     """Turn a printed form into a task's id or a job's name; keep any other word."""
     queue = call.core.queue

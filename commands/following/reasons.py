@@ -9,7 +9,7 @@ retry unblocks everything behind it.
 from __future__ import annotations
 
 from itertools import islice
-from typing import TYPE_CHECKING, Iterator
+from typing import TYPE_CHECKING, Iterable, Iterator
 
 from cluster.disk_waits import obstacle_of
 from cluster.scheduling.jobs.halting import is_halted
@@ -56,7 +56,7 @@ from records.record import (
     evidence_in,
 )
 from records.submitter import DIRECTORY_NAME
-from records.units import format_duration, format_size
+from records.units import format_duration, format_precisely, format_size
 from records.ways import way_of
 
 if TYPE_CHECKING:
@@ -69,7 +69,6 @@ FOR_OLD_PROCESSORS = (
     "get a build for older processors, such as one without -march=native"
 )
 CALLER = "the caller's machine"  # the subject of a task that waits for it
-PRECISE_S = 10.0  # a shorter time is shown with its fraction
 PROBLEMS_SHOWN = 3  # then the rest are only counted
 DEPENDENCIES_MAX = 1000  # tasks examined to find out whether one can ever start
 
@@ -184,7 +183,7 @@ def measurements(records: list[Record]) -> Iterator[str]:
 
 
 def _precise(seconds: float) -> str:
-    return f"{seconds:.2f}s" if seconds < PRECISE_S else format_duration(seconds)
+    return format_precisely(seconds, 2)
 
 
 def repeats(record: Record, is_plain: bool) -> Iterator[str]:
@@ -271,8 +270,26 @@ def memory_advice(record: Record) -> str:
     peak = detail(record).get("peak", 0)
     if not peak:
         return f". Ask for more with {option}"
-    enough = format_size(2 * max(peak, record.needs.memory))
+    enough = format_size(_enough_memory(record))
     return f" after using {format_size(peak)}. Ask for more, such as {option} {enough}"
+
+
+def _enough_memory(record: Record) -> int:
+    return 2 * max(detail(record).get("peak", 0), record.needs.memory)
+
+
+def retry_command(word: str, failures: Iterable[Record]) -> str:
+    """Return the line that repeats some tasks, with twice the limits they have hit."""
+    seconds, memory = 0.0, 0
+    for record in failures:
+        kind = classify(cause(record))
+        if kind is CauseKind.TIMED_OUT:
+            seconds = max(seconds, 2 * record.needs.timeout)
+        elif kind is CauseKind.OUT_OF_MEMORY:
+            memory = max(memory, _enough_memory(record))
+    timeout = f" --timeout {format_duration(max(seconds, 2))}" if seconds else ""
+    size = f" -m {format_size(memory)}" if memory else ""
+    return f"leoronic_retry{timeout}{size} {word}"
 
 
 def is_unsuccessful(record: Record) -> bool:

@@ -2,30 +2,26 @@
 
     24 done in 20s: laptop 12, old2 12; old3 lacks convert
 
-To fit the terminal, reasons are shortened first, and then names give way to counts.
+It is wrapped, and never cut. With many machines, names give way to counts.
 """
 
 from __future__ import annotations
 
-import time
 from collections import Counter
-from itertools import product
-from typing import Iterable, Iterator, Mapping
+from typing import Iterable, Mapping
 
 from commands.following import lookup, reasons
 from commands.following.idleness import Idleness, IdleReason
+from commands.following.job_period import period_of
 from commands.following.task_list import TaskList
-from commands.port.call import MESSAGE_PREFIX, Call
-from commands.port.columns import cut, width_of
+from commands.port.call import Call
 from commands.port.wording import counted
-from node.terminal import printable
 from records.record import Label, Record, State
-from records.units import format_duration
 
 # The machines are examined this often. In the first interval they are also examined
 # whenever one reports news, so that a short job is explained too.
 WATCH_S = 0.5
-ABSENCE_S = 60.0  # A caller that learns of the end this late was probably asleep.
+SHARES_NAMED, IDLE_NAMED = 6, 3  # machines that worked; idle ones with one reason
 PLURALS = {"has": "have", "is": "are", "lacks": "lack", "was": "were"}
 
 
@@ -84,9 +80,11 @@ class Summary:
             if job:
                 job.count(record)
             await call.checkpoint()
+        if self.jobs:
+            await call.wait_for_room()  # The node notes a job's end between two turns.
         for label, job in self.jobs.items():
             name = f"{Label(label).name}: " if len(self.jobs) > 1 else ""
-            line = job.line(call.caller.columns - width_of(MESSAGE_PREFIX + name))
+            line = job.line()
             if line:
                 call.err(name + line)
 
@@ -95,14 +93,12 @@ class JobShares:
     """The finished tasks of one job, by outcome and by machine."""
 
     def __init__(self, call: Call, label: str) -> None:
-        core = call.core
-        self.idleness = Idleness(core, label)
-        keys = core.queue.labels.get(label, ())
-        self._was_open = any(lookup.is_open(core, key) for key in keys)
+        self.idleness = Idleness(call.core, label)
+        self._core = call.core
+        self._label = label
         self._outcomes = dict.fromkeys(("done", "failed", "undelivered", "deleted"), 0)
         self._shares: Counter[str] = Counter()
         self._first: Record | None = None
-        self._end = 0.0
         self._copies = 0  # sealed copies that have finished first
 
     def count(self, record: Record) -> None:
@@ -117,79 +113,37 @@ class JobShares:
             if "original" in run:
                 self._copies += 1
         self._first = min(self._first or record, record)
-        self._end = max(self._end, run.get("end", 0.0))
 
-    def line(self, width: int) -> str:
+    def line(self) -> str:
         """Return the summary, or "" if no task has run to its end."""
         if self._first is None or not self._shares:
             return ""
-        # A worker's clock may differ from the one that dated the add.
-        added = self._first.added
-        now = time.time()
-        has_seen_end = self._was_open and not added < self._end < now - ABSENCE_S
-        seconds = max((now if has_seen_end else self._end) - added, 0.0)
-        took = f"{seconds:.1f}s" if seconds < 1 else format_duration(round(seconds))
+        period = period_of(self._core, self._label)
         counts = ", ".join(f"{n} {word}" for word, n in self._outcomes.items() if n)
         idle = self.idleness.explain(self._first, set(self._shares))
+        head = f"{counts} in {period.text}"
+        if self._first.added > period.start:  # It has continued the job.
+            head = f"{counts}, {period.text} after the job was added"
         if self._copies:
             how = "a second copy" if self._copies == 1 else "second copies"
-            took += f" ({self._copies} by {how})"
-        return fitted(f"{counts} in {took}", self._shares, idle, width)
+            head += f" ({self._copies} by {how})"
+        return f"{head}: {account_of(self._shares, idle)}"
 
 
-def fitted(
-    head: str,
-    shares: Mapping[str, int],
-    idle: Mapping[IdleReason, list[str]],
-    width: int,
-) -> str:
-    """Return the most detailed summary that fits a width."""
-    for wording in _wordings(shares, idle):
-        line = printable(head + wording)
-        if width_of(line) <= width:
-            break
-    return cut(line, width)
-
-
-def _wordings(
-    shares: Mapping[str, int], idle: Mapping[IdleReason, list[str]]
-) -> Iterator[str]:
-    """Yield the rest of the line, with less and less detail."""
-    *named, nameless = _shares(shares)
-    full = _grouped((reason.full, names) for reason, names in idle.items())
-    brief = _grouped((reason.brief, names) for reason, names in idle.items())
-    sizes = sorted({1, *(len(names) for _, names in full + brief)}, reverse=True)
-    for work, most, groups in product([*named, nameless], sizes, (full, brief)):
-        yield work + "".join(_clause(*group, most) for group in groups)
-    for shown in range(len(brief), -1, -1):
-        clauses = "".join(_clause(*group, 0) for group in brief[:shown])
-        rest = sum(len(names) for _, names in brief[shown:])
-        if rest:
-            clauses += (
-                f"; {rest} more idle" if shown else f"; {counted(rest, 'machine')} idle"
-            )
-        yield from (work + clauses for work in (*named, nameless))
-
-
-def _grouped(pairs: Iterable[tuple[str, list[str]]]) -> list[tuple[str, list[str]]]:
-    """Join the machines whose reasons read the same. The largest group is first."""
-    groups: dict[str, list[str]] = {}
-    for text, names in pairs:
-        groups[text] = sorted([*groups.get(text, ()), *names])
-    return sorted(groups.items(), key=lambda group: -len(group[1]))
-
-
-def _shares(shares: Mapping[str, int]) -> Iterator[str]:
+def account_of(shares: Mapping[str, int], idle: Mapping[IdleReason, list[str]]) -> str:
+    """Say what each machine has done, or why it has done nothing."""
     ranked = sorted(shares, key=lambda name: (-shares[name], name))
-    cells = [f"{name} {shares[name]}" for name in ranked]
-    yield ": " + ", ".join(cells)
-    for shown in range(len(ranked) - 2, 0, -1):
+    shown = len(ranked) if len(ranked) <= SHARES_NAMED else SHARES_NAMED - 1
+    cells = [f"{name} {shares[name]}" for name in ranked[:shown]]
+    if ranked[shown:]:
         rest = [shares[name] for name in ranked[shown:]]
-        yield f": {', '.join(cells[:shown])}, {len(rest)} others {sum(rest)}"
-    yield " on " + counted(len(ranked), "machine")
+        cells.append(f"{len(rest)} others {sum(rest)}")
+    groups = sorted(idle.items(), key=lambda group: -len(group[1]))
+    clauses = (_clause(reason.full, names) for reason, names in groups)
+    return "; ".join([", ".join(cells), *clauses])
 
 
-def _clause(reason: str, names: list[str], names_max: int) -> str:
+def _clause(reason: str, names: list[str]) -> str:
     verb, blank, rest = reason.partition(" ")
-    who = counted(len(names), "machine") if names[names_max:] else ", ".join(names)
-    return f"; {who} {PLURALS.get(verb, verb) if names[1:] else verb}{blank}{rest}"
+    who = counted(len(names), "machine") if names[IDLE_NAMED:] else ", ".join(names)
+    return f"{who} {PLURALS.get(verb, verb) if names[1:] else verb}{blank}{rest}"

@@ -8,6 +8,7 @@ from collections import Counter
 from cluster.scheduling.jobs.halting import is_halted
 from commands.following import causes, lookup, reasons
 from commands.following.causes import peak_of
+from commands.following.job_period import period_of
 from commands.following.lookup import values_of
 from commands.overview.job_explanation import notes_on
 from commands.overview.job_times import JobTimes
@@ -49,7 +50,7 @@ class JobOutcome:
     def __init__(self, call: Call, first: Record) -> None:
         self.first = first
         self.times = JobTimes(call.core, first)
-        self.timing: list[str] = []  # what `times` says in the end
+        self.when = self.gain = ""  # what `times` says in the end
         self.templates: dict[str, None] = {}  # Several maps may share a --name.
         self.counts = dict.fromkeys((DONE, FAILED, UNDELIVERED, COMING, DELETED), 0)
         self.halted = 0  # These are among the deleted.
@@ -78,7 +79,9 @@ class JobOutcome:
             if record.key in counting:
                 outcome._count(record)
             await call.checkpoint()
-        outcome.timing = await call.in_thread(list, outcome.times.lines())
+        period = period_of(call.core, label)
+        outcome.when = outcome.times.when(period)
+        outcome.gain = await call.in_thread(outcome.times.gain, period)
         return outcome
 
     def _count(self, record: Record) -> None:

@@ -104,7 +104,7 @@ class _Report:
         command = command_line(first, list(outcome.templates), total)
         yield from command_rows(command, self.width, allowance.command_rows)
         yield from origin_rows(first, self.width)
-        yield from (GAP + line for line in outcome.timing)
+        yield from (GAP + line for line in (outcome.when, outcome.gain) if line)
         yield from self._machines(allowance.machine_rows)
 
     def _machines(self, most_rows: int) -> list[str]:
@@ -128,7 +128,9 @@ class _Report:
     def body(self, allowance: Allowance) -> Iterator[str]:
         """Yield what has failed, and what has not arrived as it should."""
         outcome = self._outcome
-        notes = [*reasons.measurements(outcome.extremes), *outcome.notes]
+        whose = "its tasks " if outcome.extremes[1:] else "a task "
+        measured = (whose + text for text in reasons.measurements(outcome.extremes))
+        notes = [*measured, *outcome.notes]
         yield from (self._fitted(GAP + x, 2) for x in notes[: allowance.notes])
         for word in (FAILED, UNDELIVERED):
             yield from self._causes(word, allowance)
@@ -168,7 +170,9 @@ class _Report:
         if "get" in verbs:
             yield f"For refused results, type in its directory: leoronic_get {name}"
         if counts[FAILED] or "retry" in verbs or outcome.halted:
-            steps.append(f"leoronic_retry {name}")
+            alike = outcome.groups[FAILED].values()
+            failures = (record for each in alike for record in each.examples)
+            steps.append(reasons.retry_command(name, failures))
         files = [each for each in self._files if not each.file.is_filtered]
         yield from (x.notice(self._call) for x in self._files if x not in files)
         if files:

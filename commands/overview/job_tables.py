@@ -10,6 +10,7 @@ import time
 from typing import Iterable, Sequence
 
 from commands.following import causes, fetches, reasons
+from commands.following.job_period import period_of
 from commands.overview.job_explanation import one_line
 from commands.overview.tally import (
     Tally,
@@ -118,7 +119,7 @@ def _active_row(call: Call, tally: Tally, first: Record) -> JobRow:
 
 
 def _finished_row(call: Call, tally: Tally, first: Record) -> JobRow:
-    end = tally.end if tally.end > first.added else 0.0
+    period = period_of(call.core, tally.label)
     states = filter(tally.count, (State.DONE, State.DELETED))
     result = ", ".join(f"{tally.count(state)} {state.value}" for state in states)
     notes = []
@@ -127,8 +128,8 @@ def _finished_row(call: Call, tally: Tally, first: Record) -> JobRow:
     cells = {
         "FINISHED": first.label.name,
         **_source(first),
-        "TIME": format_duration(end - first.added) if end else "-",
-        "ENDED": ago(end) if end else "-",
+        "TIME": period.text,
+        "ENDED": ago(period.end),
         "RESULT": result,
     }
     return JobRow(cells, notes)

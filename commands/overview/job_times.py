@@ -1,8 +1,8 @@
 """When a finished job ran, and how long its own machine would have needed alone.
 
 A *round* is the tasks of one add, retry or --resume. The time between rounds is the
-user's, and does not count. The estimate deals all runs out to that machine's cores;
-those that succeeded elsewhere get the mean time of those that succeeded there.
+user's, and is left out of the comparison. The estimate deals the successful runs out to
+that machine's cores; those from elsewhere get the mean time of those that ran there.
 """
 
 from __future__ import annotations
@@ -14,9 +14,10 @@ from bisect import bisect
 from typing import TYPE_CHECKING, Iterator, Sequence
 
 from commands.following import reasons
+from commands.following.job_period import JobPeriod
 from commands.port.wording import counted
 from records.record import Record, State
-from records.units import format_duration
+from records.units import format_precisely
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -41,11 +42,10 @@ class JobTimes:
             None,
         )
         self._first = first
-        self._spans: dict[
-            tuple[float, str], tuple[float, float]
-        ] = {}  # by round, machine
+        # By round and machine.
+        self._spans: dict[tuple[float, str], tuple[float, float]] = {}
         self._took: dict[str, array[float]] = {}  # of the successes, by machine
-        self._failed_s = array("d")
+        self._has_failures = False
         self._starts, self._ends = array("d"), array("d")  # of the runs at home
 
     def machine_of(self, record: Record) -> str:
@@ -68,26 +68,27 @@ class JobTimes:
             own_s = max(took - run.get("waited", 0.0), 0.001)
             self._took.setdefault(machine, array("d")).append(own_s)
         else:
-            self._failed_s.append(took)
+            self._has_failures = True
         if machine == self.home:
             self._starts.append(at)
             self._ends.append(end)
 
-    def lines(self) -> Iterator[str]:
-        """Yield a sentence on when the job ran, and one on what the cluster gained."""
+    def when(self, period: JobPeriod) -> str:
+        """Say how long the job took, and when."""
+        return f"lasted {period.text}, {_dates(period.start, period.end)}"
+
+    def gain(self, period: JobPeriod) -> str:
+        """Say what the cluster gained, or return "" if no task has succeeded."""
+        if not (self._took and self.home):
+            return ""
         rounds = self._rounds()
-        if not rounds:
-            return
+        if len(rounds) == 1 and rounds[0][0] == period.start:
+            return self._comparison(period.seconds, "")
         seconds = last = 0.0
-        pauses = -1
         for at, end in rounds:
-            pauses += at > last
             seconds += max(end - max(at, last), 0.0)
             last = max(last, end)
-        parts = f" in {pauses + 1} rounds" if pauses > 0 else ""
-        yield f"ran for {_duration(seconds)}{parts}, {_period(rounds[0][0], last)}"
-        if self._took and self.home:
-            yield self._comparison(seconds)
+        return self._comparison(seconds, " as the job without its pauses")
 
     def _rounds(self) -> list[tuple[float, float]]:
         rounds: dict[float, tuple[float, float]] = {}
@@ -99,25 +100,27 @@ class JobTimes:
             rounds[added] = min(known[0], at), max(known[1], end)
         return sorted(rounds.values())
 
-    def _comparison(self, seconds: float) -> str:
+    def _comparison(self, seconds: float, measure: str) -> str:
         home = self.home
         own = self._took.get(home, array("d"))
-        if {machine for _, machine in self._spans} == {home}:
-            return f"{home} alone did all of it, so the cluster did not help"
+        if self._took.keys() == {home}:
+            what = "all that succeeded" if self._has_failures else "all of it"
+            return f"{home} alone did {what}, so the cluster did not help"
         if not _is_enough(own, sum(map(len, self._took.values()))):
             return f"too few tasks ran on {home} to compare it with the cluster"
         slots = [0.0] * self._slots()
-        for took in (*self._as_at_home(own), *self._failed_s):
+        for took in self._as_at_home(own):
             heapq.heapreplace(slots, slots[0] + took)
         alone = max(slots)
-        text = f"{home} alone would have taken about {_duration(alone)}"
+        text = f"{home} alone would have taken about {format_precisely(alone)}"
         text += f" on {counted(len(slots) * self._first.needs.cores, 'core')}"
+        text += " for the tasks that succeeded" if self._has_failures else ""
         few = (max(x) for x in self._took.values() if len(x) < SAMPLE_MIN)
         if max(few, default=0.0) > SLOWER_FACTOR * max(own):
             text = "if all tasks are alike, " + text
         if alone < GAIN_MIN * seconds or not seconds:
             return text + ", so the cluster did not help"
-        return f"{text}, {alone / seconds:.1f} times as long"
+        return f"{text}, {alone / seconds:.1f} times as long{measure}"
 
     def _as_at_home(self, own: Sequence[float]) -> Iterator[float]:
         """Yield how long each success would have taken at home."""
@@ -156,12 +159,7 @@ def _median(times: Sequence[float]) -> float:
     return sorted(times)[(len(times) - 1) // 2]
 
 
-def _duration(seconds: float) -> str:
-    is_short = seconds < reasons.PRECISE_S
-    return f"{seconds:.1f}s" if is_short else format_duration(round(seconds))
-
-
-def _period(first: float, last: float) -> str:
+def _dates(first: float, last: float) -> str:
     start, end = time.localtime(first), time.localtime(last)
     day = "%a %-d %b "
     until = time.strftime(("" if start[:3] == end[:3] else day) + "%H:%M %Z", end)

@@ -15,7 +15,7 @@ from commands.following import fetches, lookup, reasons
 from commands.overview import job_tables
 from commands.overview.job_tables import folded, job_lines, job_rows, lines_needed
 from commands.overview.machine_table import MachineTable
-from commands.overview.tally import Tally, current_labels
+from commands.overview.tally import Tally, current_labels, tally_jobs
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.columns import TextTable, cut
 from commands.port.short_names import ShortNames
@@ -55,9 +55,17 @@ class Screen:
             self.lines += ["", *block[: self.room]]
 
 
-async def jobs_screen(call: Call, is_complete: bool) -> list[str]:
+async def job_screen(call: Call, labels: set[str], is_complete: bool) -> list[str]:
+    """Return the lines of leoronic_jobs NAME."""
+    tallies = await tally_jobs(call, labels)
+    rows = await job_rows(call, tallies, is_full=True)
+    lines = job_lines(call, rows, call.width, ANY_NUMBER)
+    return lines + await _warnings(call, tallies, is_complete)
+
+
+async def jobs_screen(call: Call, labels: set[str], is_complete: bool) -> list[str]:
     """Return the lines of leoronic_jobs."""
-    active, finished = await job_tables.census(call, current_labels(call))
+    active, finished = await job_tables.census(call, labels)
     height = ANY_NUMBER if is_complete else call.caller.lines - PROMPT_LINES - 1
     warnings = await _warnings(call, active + finished, is_complete)
     height -= sum(map(call.height_of, warnings))
@@ -66,7 +74,7 @@ async def jobs_screen(call: Call, is_complete: bool) -> list[str]:
     most = ANY_NUMBER if is_complete else FINISHED_IN_JOBS
     footer = await _add_finished(call, screen, finished, call.width, most, is_full=True)
     if not (active or finished) and call.core.queue.records:
-        footer = get_queue.totals(call.core) + ". See: leoronic_get_queue"
+        footer = get_queue.totals(call.core.queue.counts) + ". See: leoronic_get_queue"
     lines = [cut(line, call.width) for line in screen.lines]
     return lines + list(filter(None, [footer, *warnings]))
 

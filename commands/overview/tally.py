@@ -28,7 +28,7 @@ class Tally:
         self.samples = unfinished.samples() if unfinished else []  # oldest first
         self.running = [each for each in self.samples if each.state is State.RUNNING]
         self.first, self.age = "", 0  # the key and the order of its oldest task
-        self.end = 0.0  # of its last task, once all have finished
+        self.end = 0.0  # once all its tasks have finished
         self.counts = dict.fromkeys(State, 0)
         self.undelivered = 0  # These are among the failed.
 
@@ -41,7 +41,7 @@ class Tally:
         tally.age, tally.first = jobs.first_of(label)
         tally.counts = {state: job.count(state) for state in State}
         tally.undelivered = job.undelivered
-        tally.end = 0.0 if tally.is_active else job.end
+        tally.end = 0.0 if tally.is_active else jobs.end_of(label)
         return tally
 
     @classmethod

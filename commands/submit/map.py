@@ -10,7 +10,7 @@ from cluster.scheduling.jobs.halting import is_halted
 from commands.adding.enqueue import add_to_queue
 from commands.adding.option_help import lists_options
 from commands.adding.options import Options
-from commands.following import causes, lookup, uncollected
+from commands.following import causes, lookup, reasons, uncollected
 from commands.following.printing import BOTH
 from commands.following.summary import Summary
 from commands.following.task_list import TaskList
@@ -33,6 +33,7 @@ from commands.submit.building import BuiltTasks
 from commands.submit.earlier_jobs import EarlierTasks
 from commands.submit.notifying import Notification
 from commands.submit.preparing import PreparedCall, home_of, prepare
+from commands.submit.result_patterns import check_results
 from commands.submit.resuming import Continuation, Continuing
 from commands.submit.steps import announce, announce_left_out, print_dry_run
 from commands.tasks import wait
@@ -40,6 +41,8 @@ from commands.tasks.redelivery import prepare_to_continue
 from node.receipts.skipping import RowVerdict
 from records.needs import Needs
 from records.record import UNFINISHED, Label, NewTask, Record, State
+
+ADVISED_MAX = 1000  # failures that are examined for the limits that a retry needs
 
 
 @lists_options("map", besides="run")
@@ -68,6 +71,7 @@ async def map_(call: Call) -> int:
     read = pipepart.read_pieces if "--pipepart" in options else values.read_values
     sweep = await read(call, options)
     _check_halt(call, options, len(sweep.rows))
+    await check_results(call, options, sweep)
     queue = call.core.queue
     if len(queue.records) + len(sweep.rows) > queue.keep:  # It is to forget some tasks.
         await stored_successes.adopt_among(call, queue.records)
@@ -344,7 +348,8 @@ async def _finish_map(
         again = f"To try {'it' if failed == 1 else 'them'} again"
         if State.DELETED in problems.states() and any(map(is_halted, problems)):
             again += " and run the rest"
-        call.err(f"{failed} of {counted(count)} failed. {again}: leoronic_retry {name}")
+        command = reasons.retry_command(name, islice(problems, ADVISED_MAX))
+        call.err(f"{failed} of {counted(count)} failed. {again}: {command}")
     await summary.report(problems)
     return code
 

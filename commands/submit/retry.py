@@ -8,6 +8,7 @@ from typing import Iterable, Mapping, Sequence
 
 from cluster.scheduling.jobs.halting import is_halted, mark_for_call
 from commands.adding import enqueue
+from commands.adding.option_help import lists_options
 from commands.following import causes, lookup
 from commands.following.awaited_disks import job_word, waiting_message
 from commands.following.lookup import values_of
@@ -27,11 +28,12 @@ from commands.inputs.stored_shell import (
     stored_shell,
 )
 from commands.port import remote_work
-from commands.port.call import ANY_NUMBER, Call
+from commands.port.call import Call
 from commands.port.errors import Refused, UsageError
 from commands.port.remote_work import SiteUnreachable
 from commands.port.wording import counted
 from commands.submit import asking_receipts, building, machine_check
+from commands.submit.retry_options import RetryOptions
 from commands.tasks.redelivery import DiskStates, deliver_again
 from node.receipts.receipt import short_name
 from node.receipts.skipping import REFUSED, REPLACING, RowVerdict
@@ -62,8 +64,9 @@ class _Group(NamedTuple):
     line: str  # see Ticket
 
 
+@lists_options("retry")
 async def retry(call: Call) -> int:
-    """leoronic_retry [--same-files] ID|NAME...|all: run tasks again; print the ids.
+    """leoronic_retry [OPTION...] ID|NAME...|all: run tasks again; print the ids.
 
     A NAME means the failed tasks of that job, and all means every failed task that
     has not been retried. hello becomes hello.r1, then hello.r2. A task that waits
@@ -77,22 +80,23 @@ async def retry(call: Call) -> int:
     Results that could not be delivered are tried again, and their tasks are not
     repeated. If another disk is mounted in place of the job's, it is accepted.
 
-    --same-files   use the stored input files instead
+    A task keeps its limits, except those that you give here:
+
+    OPTIONS
     """
-    options, words = call.parse(1, ANY_NUMBER, "same-files")
+    options = RetryOptions(call)
+    words = options.words
     named = [] if "all" in words else [await lookup.select(call, w) for w in words]
     disks = DiskStates(call)
     repaired = await _repair(call, named, disks)
     records = await (_chosen(call, named, repaired) if named else _all_failed(call))
     checked: dict[str, int] = {}
     held = await _held_back(call, records, checked)
-    records = [record for record in records if record.key not in held]
+    records = [options.applied_to(r) for r in records if r.key not in held]
     code = int(any(finding.verdict in REFUSED for finding in held.values()))
     readable = await _with_disks(call, records, disks)
     await _check_pieces(call, records)
-    renewed = (
-        {} if "same-files" in options else await _read_inputs(call, readable, checked)
-    )
+    renewed = {} if options.keeps_files else await _read_inputs(call, readable, checked)
     await _check_in_place(call, [r for r in records if r.key not in renewed])
     tasks = []
     mark = mark_for_call(call.core.queue)

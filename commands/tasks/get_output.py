@@ -19,8 +19,8 @@ from records.units import format_size
 
 
 async def get_output(call: Call) -> int:
-    """leoronic_get_output [--stderr] [--follow] [--complete] [--tag] ID|NAME: print
-    what a task or a job has printed.
+    """leoronic_get_output [--stderr] [--follow] [--complete] [--tag|--csv|--json]
+    ID|NAME: print what a task or a job has printed.
 
     The output is exact, byte for byte, and is available while the task runs. For a
     job, the outputs follow each other in the order of its tasks. If an output
@@ -32,8 +32,15 @@ async def get_output(call: Call) -> int:
     --complete   wait for the job, and add what is missing to the FILE of its
                  `map ... >FILE`. If you have changed that, write FILE.1 instead
     --tag        put a map's value and a tab before each line
+    --csv        print a table: the rows of leoronic_get_queue --csv NAME, and a
+                 last column with each output, without its last line end
+    --json       the same as a JSON list, with each output whole
     """
-    options, words = call.parse(1, 1, "stderr", "follow", "complete", "tag")
+    forms = "tag", "csv", "json"
+    options, words = call.parse(1, 1, "stderr", "follow", "complete", *forms)
+    is_table = "csv" in options or "json" in options
+    if is_table and len(options.keys() & {"complete", *forms}) > 1:
+        raise call.usage_error("give only one of --csv, --json, --tag and --complete")
     call.tags_lines = "tag" in options
     if "complete" in options:
         from commands.tasks.output_completion import complete
@@ -46,11 +53,29 @@ async def get_output(call: Call) -> int:
     streams = (
         await _errors_of(call, records) if "stderr" in options else printing.STDOUT
     )
-    if "follow" in options:
+    if is_table:
+        from commands.tasks.output_table import OutputTable
+
+        if "follow" in options:
+            await _print_to_the_end(call, records, ())
+        code = await OutputTable(call, streams, "json" in options).print(records)
+    elif "follow" in options:
         code = await _print_to_the_end(call, records, streams)
     else:
         code = await _print_all_so_far(call, records, streams)
-    only_errors = 0
+    code = await _report_flaws(call, records, streams, "stderr" in options) or code
+    if "stderr" in options and code == 0 and call.width:
+        await _explain_silence(call, records)
+    if is_whole and code == 0 and "stderr" not in options and not is_table:
+        await output_files.on_printed(call, job)
+    return code
+
+
+async def _report_flaws(
+    call: Call, records: TaskList, streams: Streams, shows_errors: bool
+) -> int:
+    """Name the outputs that have a gap, count the empty ones, and return the code."""
+    code = only_errors = 0
     for record in records:
         record = printing.newest(call.core, record)
         run = reasons.detail(record)
@@ -62,13 +87,9 @@ async def get_output(call: Call) -> int:
             call.err(f"the output of {title(record)} filled its node's disk: {lack}")
             code = 1
         await call.checkpoint()
-    if only_errors and "stderr" not in options:
+    if only_errors and not shows_errors:
         what = f"{counted(only_errors)} wrote only to standard error"
         call.err(f"{what}. See: leoronic_get_output --stderr {_name_of(records)}")
-    if "stderr" in options and code == 0 and call.width:
-        await _explain_silence(call, records)
-    if is_whole and code == 0 and "stderr" not in options:
-        await output_files.on_printed(call, job)
     return code
 
 

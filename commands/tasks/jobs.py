@@ -9,6 +9,8 @@ from __future__ import annotations
 import json
 import time
 
+from commands.following import lookup
+from commands.following.job_period import period_of
 from commands.overview.tally import Tally, count_safe, tally_jobs, time_left
 from commands.overview.tally import active_labels as active_labels
 from commands.overview.tally import current_labels as current_labels
@@ -37,30 +39,33 @@ class Job(NamedTuple):
     safe: int  # tasks that would survive the loss of this machine
     tasks: int
     owner: str  # of its first task
+    duration: float  # seconds; see JobPeriod
 
 
 async def jobs(call: Call) -> None:
-    """leoronic_jobs [--all] [--json]: show the progress of each job.
+    """leoronic_jobs [--all] [--json] [NAME]: show the progress of each job, or one.
 
     Every map is a job, and so is every --name. A retried task counts once, by its
     newest try. A terminal gets one screen: the unfinished jobs, the machines and
     the jobs that finished last. Tasks without a name are shown in parentheses.
 
     FAILED   tasks that failed, or whose results could not be delivered
-    TIME     since the job was added, up to its end
+    TIME     from the job's add to its last delivery
     LEFT     the estimated time until the job has finished
     SAFE     tasks that have finished or would survive the loss of this machine
     --all    every job, also on a terminal
     --json   all fields, as a JSON list
     """
-    options, _ = call.parse(0, 0, "all", "json")
+    options, words = call.parse(0, 1, "all", "json")
+    labels = {await lookup.job(call, words[0])} if words else current_labels(call)
     if call.width and "json" not in options:
-        from commands.overview.screens import jobs_screen
+        from commands.overview.screens import job_screen, jobs_screen
 
-        lines = await jobs_screen(call, is_complete="all" in options)
+        screen = job_screen if words else jobs_screen
+        lines = await screen(call, labels, "all" in options)
         await call.print_all(line + "\n" for line in lines)
         return
-    found = await summarize(call, current_labels(call))
+    found = await summarize(call, labels)
     if "json" in options:
         await call.print_all([json.dumps([job._asdict() for job in found]) + "\n"])
         return
@@ -69,7 +74,8 @@ async def jobs(call: Call) -> None:
         if job.undelivered:
             what = f"the results of {counted(job.undelivered)} were not delivered"
             call.err(f"{job.name}: {what}. See: leoronic_why {job.name}")
-    await output_files.report(call)
+    keys = call.core.queue.labels.get(min(labels), ()) if words else None
+    await output_files.report(call, None if keys is None else set(keys))
 
 
 def table(found: list[Job]) -> list[str]:
@@ -108,4 +114,5 @@ def summary_of(call: Call, tally: Tally) -> Job:
         safe=count_safe(call.core, tally),
         tasks=tally.total,
         owner=first.owner if first else "?",  # It was purged a moment ago.
+        duration=period_of(call.core, tally.label).seconds,
     )

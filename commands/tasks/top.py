@@ -12,6 +12,8 @@ from typing import Mapping
 from commands.machines import live, nodes
 from commands.port.call import Call
 from commands.tasks import get_queue
+from commands.tasks.task_rows import rows
+from commands.tasks.task_table import TaskTable
 from records.record import State
 from records.units import format_size
 
@@ -80,7 +82,7 @@ async def _piped(call: Call, memory: Mapping[str, int]) -> list[str]:
     active = jobs.active_labels(call)
     shown = await jobs.summarize(call, set(active[:PIPED_ENTRIES]))
     heading, entries = nodes.table(call.core, 0)
-    lines = [get_queue.totals(call.core), "", heading, *chain(*entries)]
+    lines = [get_queue.totals(call.core.queue.counts), "", heading, *chain(*entries)]
     if active:
         lines += ["", *jobs.table(shown), *_more(len(active))]
     return lines + _piped_tasks(call, memory)
@@ -89,22 +91,22 @@ async def _piped(call: Call, memory: Mapping[str, int]) -> list[str]:
 def _piped_tasks(call: Call, memory: Mapping[str, int]) -> list[str]:
     core = call.core
     failed = [record.key for record in get_queue.last_failed(core, FAILURES_SHOWN)]
-    groups = [(list(get_queue.rows(core, failed)), len(failed))]
+    groups = [(list(rows(core, failed)), len(failed))]
     running = core.scheduler.jobs.running()
     waiting = (x for x in core.scheduler.unfinished if x.state is State.WAITING)
     for state, tasks in (State.RUNNING, running), (State.WAITING, waiting):
         count = core.queue.counts[state]
         first = (x.key for x in islice(tasks, min(PIPED_ENTRIES, count)))
-        groups.append((list(get_queue.rows(core, first)), count))
+        groups.append((list(rows(core, first)), count))
     shown = [row for rows, _ in groups for row in rows]
     for row in shown:
         if row["state"] == "running" and row["id"] in memory:
             use = f"uses {format_size(memory[row['id']])}"
             row["reason"] = "; ".join(filter(None, [use, row["reason"]]))
-    table = get_queue.TaskTable(shown, 0)
+    table = TaskTable(shown, 0)
     lines = ["", table.heading] if shown else []
-    for rows, total in groups:
-        lines += chain(*map(table.lines, rows), _more(total))
+    for group, total in groups:
+        lines += chain(*map(table.lines, group), _more(total))
     return lines
 
 

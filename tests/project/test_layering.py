@@ -76,7 +76,7 @@ LAYERS = {
         disk_faults
         deliveries node_files output_readers gauges machine_sharing shared_inputs
         starting getting_cookie import_steps updating node_requests
-        job_watch notices notice_services
+        job_clock job_watch notices notice_services
         machine
         pilot""",
     "python": """leoronic snakemake_executor_plugin_leoronic""",

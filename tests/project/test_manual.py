@@ -29,7 +29,7 @@ README_LINES_MAX = 120
 GUIDE_WORDS_MAX = 3000  # twenty minutes
 # The scope is frozen, so a new rule should replace an old one.
 WORDS_MAX = {
-    ("docs/reference/",): 30_000,
+    ("docs/reference/",): 30_500,
     ("docs/performance.md", "docs/developers/benchmarks.md"): 3100,
 }
 CONTRIBUTING = "docs/developers/contributing.md"

@@ -15,7 +15,7 @@ from tests.support.versions.updates import Ghost, edit
 PROTOCOL_AND_FORMAT = 15, 8
 FIELDS = {
     "Record": "k o by who at id label re home c n del gu up free stop got fail fails "
-    "disks lost won waits map to val no nos with for runs",
+    "disks lost won waits over map to val no nos with for runs",
     "Needs": "mem cores sto con if files keep time try pri res ws own by typed merge "
     "race most units start data halt slip disks prog nested unsent keeper near",
     "Submitter": "id os use one req far size exe ln var rep view site at nested "

@@ -103,11 +103,12 @@ class OpenTasks:
 class JobCounts:
     """The tasks of one label, each by its newest try and by `shown_state`."""
 
-    __slots__ = "first end changes failed undelivered ended _counts".split()
+    __slots__ = "first end noted_end changes failed undelivered ended _counts".split()
 
     def __init__(self, first: tuple[int, str]) -> None:
         self.first: tuple[int, str] | None = first  # see `JobIndex.first_of`
         self.end = 0.0  # the latest `Record.ended_at`
+        self.noted_end = 0.0  # the latest `Record.job_end`
         self.changes = 0  # of any of its records
         self.failed: dict[str, bool] = {}  # by key: whether only its delivery has
         self.undelivered = 0  # how many of those
@@ -159,6 +160,15 @@ class JobIndex:
     def open_of(self, label: str) -> OpenTasks | None:
         """Return the unfinished tasks with a label, if there are any."""
         return self.open.get((label, "", ""))
+
+    def is_over(self, label: str) -> bool:
+        """Return whether all tasks of a job have finished, and no result is due."""
+        return label not in self._arriving and self.open_of(label) is None
+
+    def end_of(self, label: str) -> float:
+        """Return when a job ended. Unless that was noted, its workers' clocks tell."""
+        job = self.counts[label]
+        return job.noted_end if job.noted_end and self.is_over(label) else job.end
 
     def is_changing_files(self, label: str) -> bool:
         """Return whether a task of a job is running, or has results on their way."""
@@ -235,6 +245,7 @@ class JobIndex:
             if len(job.ended) > 2 * len(keys) + FEW:
                 job.ended = list(filter(self._queue.records.__contains__, job.ended))
             return
+        job.noted_end = max(job.noted_end, record.job_end)
         if old is None and job.first is not None:
             job.first = min(job.first, head)
         if new not in UNFINISHED and (old is None or old in UNFINISHED):

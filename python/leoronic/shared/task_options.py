@@ -16,6 +16,8 @@ SHELL = ("run", "map", "add", "submit")
 SHELL_AND_POOL = (*SHELL, "pool")
 SEVEN_FIELDS = ("add_task", "add_sweep")
 ALL = (*SHELL_AND_POOL, *SEVEN_FIELDS)
+# Limits: leoronic_retry takes new ones.
+LIMIT, LIMIT_OF_ALL = (*SHELL_AND_POOL, "retry"), (*ALL, "retry")
 
 
 class OptionEffect(Enum):
@@ -59,7 +61,7 @@ class TaskOption(NamedTuple):
 
     term: str  # as help shows it: the spelling, and a metavar if it takes a value
     help: str  # lines that fit 80 columns beside the terms; "": it is not listed
-    takers: tuple[str, ...]  # SHELL, SHELL_AND_POOL, ALL, or single verbs
+    takers: tuple[str, ...]  # one of the groups above, or single verbs
     effect: OptionEffect
     # The field of records.needs.Needs that gets its value; a flag inverts the default.
     # "": the verb reads the option itself, through commands/adding/options.py.
@@ -104,22 +106,22 @@ PROGRAMS_VARIABLE = "LEORONIC_PROGRAMS"  # of the caller: the default for --prog
 TASK_OPTIONS = (
     TaskOption(
         "-c N", "it needs N cores (default 1)",
-        SHELL_AND_POOL, START, field="cores", value=Integer(1, 100_000),
+        LIMIT, START, field="cores", value=Integer(1, 100_000),
         keyword="cores", called="CORES",
     ),
     TaskOption(
         "-m SIZE", "it needs this much memory: 512M, 2G",
-        SHELL_AND_POOL, START, field="memory", value=Size(),
+        LIMIT, START, field="memory", value=Size(),
         keyword="memory", called="MEMORY",
     ),
     TaskOption(
         "-d SIZE", "it needs this much free disk space",
-        SHELL_AND_POOL, START, field="storage", value=Size(),
+        LIMIT, START, field="storage", value=Size(),
         keyword="disk", called="STORAGE",
     ),
     TaskOption(
         "--alone", "it needs a node to itself",
-        SHELL_AND_POOL, START, field="concurrency",
+        LIMIT, START, field="concurrency",
     ),
     TaskOption(
         "--needs NAME[=N]", "it needs a counted resource of its node, such as gpu",
@@ -127,7 +129,7 @@ TASK_OPTIONS = (
     ),
     TaskOption(
         "--at-most N", "run no more than N tasks of its job at a time",
-        SHELL_AND_POOL, START, field="at_most", value=Integer(1, 1_000_000),
+        LIMIT, START, field="at_most", value=Integer(1, 1_000_000),
     ),
     TaskOption(
         "--on NODE|TAG", "run it on that node, or on one with that tag",
@@ -161,17 +163,17 @@ TASK_OPTIONS = (
     ),
     TaskOption(
         "--timeout T", "stop it after T: 90, 10m, 1h30m",
-        ALL, ATTEMPT, field="timeout", value=Duration(),
+        LIMIT_OF_ALL, ATTEMPT, field="timeout", value=Duration(),
         seven_field_help="stop it after T: seconds, or 90s, 10m, 1h30m",
     ),
     TaskOption(
         "--retries N", "repeat a failure N times; 0: repeat only for a lost node",
-        ALL, ATTEMPT, field="retries", value=Integer(0, 100),
+        LIMIT_OF_ALL, ATTEMPT, field="retries", value=Integer(0, 100),
         seven_field_help="run it again, up to N times, if it fails",
     ),
     TaskOption(
         "--priority N", "tasks with a higher N start first (default 0)",
-        ALL, OTHER, field="priority", value=Integer(-1_000_000, 1_000_000),
+        LIMIT_OF_ALL, OTHER, field="priority", value=Integer(-1_000_000, 1_000_000),
     ),
     TaskOption(
         "--race", "repeat slow tasks on idle cores; effects may happen twice",
@@ -322,6 +324,10 @@ TASK_OPTIONS = (
     TaskOption(
         "--send", "each value names a file, which is sent along; {} is its copy",
         ("add_sweep",), OTHER,
+    ),
+    TaskOption(
+        "--same-files", "use the stored input files, not those of now",
+        ("retry",), OTHER,
     ),
     # Those of GNU parallel and xargs, mostly for what a map does anyway.
     TaskOption("-I TEXT", "", ("map",), OTHER),

@@ -54,8 +54,9 @@ def each(options, *takers):
 def test_rows_name_real_fields_and_verbs_and_no_spelling_twice():
     fields = [option.field for option in STORED]
     assert len(set(fields)) == len(fields) and set(fields) <= set(Needs._fields)
-    assert {t for option in TASK_OPTIONS for t in option.takers} == {*task_options.ALL}
-    for taker in task_options.ALL:
+    takers = task_options.LIMIT_OF_ALL
+    assert {t for option in TASK_OPTIONS for t in option.takers} == {*takers}
+    for taker in takers:
         spellings = [option.spelling for option in task_options.options_of(taker)]
         assert len(set(spellings)) == len(spellings), taker
 

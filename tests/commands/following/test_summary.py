@@ -6,9 +6,8 @@ import time
 import pytest
 
 from commands.following import idleness
-from commands.following.summary import fitted
+from commands.following.summary import IDLE_NAMED, SHARES_NAMED, account_of
 from commands.port.bookmark import VERB, SavedBookmark, WaitPosition
-from commands.port.columns import width_of
 from records.record import Phase
 from records.submitter import Submitter
 from tests.support.fakes.offline_cluster import OfflineCluster
@@ -25,13 +24,18 @@ def start(cluster, line="wait job", tty="2"):
     return client
 
 
+def last_message(client):
+    messages = re.split("\n(?! )", "\n".join(client.answer.err))
+    return " ".join(messages[-1].split())
+
+
 def finish(cluster, client, *names):
     """End a run on each of some nodes; return the last message without its time."""
     for name in names:
         cluster.finish(name)
     cluster.advance(3)
     assert client.answer.code is not None and not cluster.logged
-    return re.sub(r"^leoronic: | in [\d.]+s", "", "".join(client.answer.err[-1:]))
+    return re.sub(r"^leoronic: | in [\d.]+s", "", last_message(client))
 
 
 def test_a_map_ends_with_it_also_after_a_failure(cluster):
@@ -140,30 +144,24 @@ def test_a_returned_run_gives_its_own_reason(cluster):
     assert finish(cluster, client, "old1", "old1").endswith("a task (disk full)")
 
 
-def test_excuses_are_shortened_before_a_name_is_left_out():
-    idle = {idleness.LATER: ["old2"], idleness.PAUSED: ["old3"]}
-    line = fitted("24 done in 20s", {"old1": 4, "laptop": 20}, idle, 70)
-    assert line == "24 done in 20s: laptop 20, old1 4; old2 not needed; old3 paused"
+def test_the_line_is_wrapped_and_loses_nothing(cluster):
+    own = cluster.worker("old1").lasting_id
+    why = "it uses the port 5432 of this machine, on which a database is listening"
+    cluster.add_job(1, submitter=Submitter(own, home_only=why))
+    client = start(cluster)
+    finish(cluster, client, "old1")
+    assert why in " ".join(" ".join(client.answer.err).split())
 
 
-@pytest.mark.parametrize("stem", ["old", "a-long-name-of-a-machine-", "計算機"])
 @pytest.mark.parametrize("working", [1, 2, 20, 29, 30])
 @pytest.mark.parametrize("kinds", [1, 2, 4])
-def test_thirty_machines_are_accounted_for_in_one_line(stem, working, kinds):
-    names = [f"{stem}{number}" for number in range(30)]
+def test_thirty_machines_are_accounted_for_with_few_names(working, kinds):
+    names = [f"old{number}" for number in range(30)]
     idle_reasons = idleness.LATER, idleness.PAUSED, idleness.SPARE, idleness.FETCHING
     idle = {}
     for number, name in enumerate(names[working:]):
         idle.setdefault(idle_reasons[number % kinds], []).append(name)
-    line = fitted("3000 done in 4m05s", dict.fromkeys(names[:working], 100), idle, 70)
-    counted = re.findall(r"(?:[;,]| on) (\d+) ", line)
-    assert width_of(line) <= 70
-    assert line.count(stem) + sum(map(int, counted)) == 30
-
-
-def test_reasons_that_read_the_same_are_said_once():
-    idle = {idleness._unable(why * 40): [f"old-{why}"] for why in "ab"}
-    line = fitted("9 done in 2s", {"pc": 9}, idle, 70)
-    assert line == "9 done in 2s: pc 9; old-a, old-b could not run it"
-    line = fitted("9 done in 2s", {"pc": 9}, idle, 48)
-    assert line == "9 done in 2s: pc 9; 2 machines could not run it"
+    line = account_of(dict.fromkeys(names[:working], 100), idle)
+    counted = re.findall(r"[;,] (\d+) ", line)
+    assert line.count("old") <= SHARES_NAMED + kinds * IDLE_NAMED
+    assert line.count("old") + sum(map(int, counted)) == 30

@@ -7,7 +7,8 @@ import json
 import pytest
 
 import conditions
-from commands.tasks.get_queue import FIELDS, HEADINGS
+from commands.tasks.task_rows import FIELDS
+from commands.tasks.task_table import HEADINGS
 from tests.support.fakes.offline_comrade import with_each_state
 
 

@@ -159,6 +159,7 @@ def test_the_new_fields_follow_the_old_ones(comrade):
         ("delivered", True),
         ("owner", "?@"),
         ("fetching", False),
+        ("duration", 5.0),
     ]
     assert [value for _, value in plain] == [
         None,
@@ -169,8 +170,9 @@ def test_the_new_fields_follow_the_old_ones(comrade):
         None,
         "user@old1",
         False,
+        None,
     ]
-    assert list(jobs(comrade)["resize"])[-1] == "owner"
+    assert list(jobs(comrade)["resize"])[-2:] == ["owner", "duration"]
 
 
 @pytest.mark.parametrize("text", ["=1+1", "+x", "-x", "@SUM(A1)", " =1", "\t=1", "\rx"])

@@ -59,17 +59,18 @@ def share(comrade, took_there=600, clock=0, **fields):
 @pytest.mark.parametrize("clock", [0, -86400, 1e9])
 def test_a_terminal_a_pipe_and_the_page_get_the_same_report(comrade, clock):
     share(comrade, clock=clock, template="convert {}")
+    comrade.core.queue.change(f"1-{WRITER}", "job_end", EVENING + 600)
     lines = [
         "night has 8 tasks: 8 done",
         "  command: convert {}",
         "  added by ann@old1 in /films",
-        "  ran for 10m00s, from Tue 14 Nov 22:13 to 22:23 UTC",
+        "  lasted 10m00s, from Tue 14 Nov 22:13 to 22:23 UTC",
         "  old1 alone would have taken about 20m00s on 2 cores, 2.0 times as long",
         "  tasks by machine: old1 4, old2 4",
-        "  took 5m00s to 10m00s each, peak memory not measured",
+        "  its tasks took 5m00s to 10m00s each, peak memory not measured",
     ]
     assert comrade.ask("why", "night", tty="1").lines[:-1] == lines
-    assert view(comrade, "job", "night")["report"] == lines
+    assert view(comrade, "job", "night")["report"] == lines[:3] + lines[4:]
     piped = comrade.ask("why", "night")
     assert piped.err == ["leoronic: " + line for line in lines]
     assert piped.code == 0 and len(piped.lines) == 16
@@ -84,6 +85,26 @@ def test_it_says_when_the_cluster_did_not_help(comrade):
 def test_the_estimate_runs_only_as_many_tasks_at_once_as_fit(comrade, needs):
     share(comrade, needs=Needs(**needs))
     assert "about 40m00s" in report(comrade)
+
+
+def test_failed_tasks_are_no_gain(comrade):
+    for number in range(4):
+        ran(comrade, "old1", number // 2 * 300, 300)
+        ran(comrade, "old2", 0, 600, "no codec")
+    assert "old1 alone did all that succeeded, so the cluster did not" in report(
+        comrade
+    )
+    for _ in range(4):
+        ran(comrade, "old3", 0, 600)
+    assert "20m00s on 2 cores for the tasks that succeeded, 2.0 times" in report(
+        comrade
+    )
+
+
+def test_the_gain_of_several_rounds_is_that_of_their_running_times(comrade):
+    share(comrade)
+    ran(comrade, "old1", 36000, 300, added=36000)
+    assert "25m00s on 2 cores, 1.7 times as long as the job without" in report(comrade)
 
 
 def test_a_much_larger_task_elsewhere_counts_in_full(comrade):
@@ -101,13 +122,13 @@ def test_a_poor_sample_gives_no_estimate(comrade, times):
     assert "too few tasks ran on old1" in report(comrade)
 
 
-def test_the_night_before_a_retry_is_no_running_time(comrade):
+def test_the_night_before_a_retry_is_left_out_of_the_comparison(comrade):
     ran(comrade, "old1", 0, 60)
     failed = ran(comrade, "old1", 0, 60, "no codec")
     assert report(comrade).endswith("To complete it: leoronic_retry night")
     ran(comrade, "old1", 36000, 60, added=36000, origin=failed)
     text = report(comrade)
-    assert "2m00s in 2 rounds, from Tue 14 Nov 22:13 to Wed 15 Nov 08:14" in text
+    assert "lasted 10h01m, from Tue 14 Nov 22:13 to Wed 15 Nov 08:14" in text
     assert "2 done first task's command: convert 1.mkv" in text
     assert "did not help" in text and "retry" not in text
 
