@@ -34,7 +34,9 @@ async def report_of(call: Call, label: str) -> list[str]:
     began = call.core.now
     if kept and (kept.changes == changes or began < kept.rests_until):
         return kept.lines
-    lines = await report_on(call, await JobOutcome.read(call, label))
+    outcome = await JobOutcome.read(call, label)
+    outcome.when = ""  # The page says that itself, in the browser's time zone.
+    lines = await report_on(call, outcome)
     lines = [advice.in_message(line, advice.COMMAND) for line in lines]
     rest_s = REST_FACTOR * (call.core.now - began)
     _kept[job] = _KeptReport(lines, changes, began + rest_s)

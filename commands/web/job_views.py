@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from itertools import islice
 
 from commands.following import fetches, lookup, reasons
+from commands.following.job_period import period_of
 from commands.overview.tally import Tally, tally_jobs
 from commands.port.call import Call
-from commands.port.errors import Refused
-from commands.port.wording import quoted
 from commands.tasks import jobs
 from commands.web.job_colours import colour_of
 from commands.web.job_reports import report_of
+from commands.web.task_search import search
 from commands.web.task_views import (
     SQUARES_MAX,
     attempts,
     failed_on,
+    label_of,
     number,
     rows,
     squares,
+    stall_of,
 )
 from node.contents.manifest import BadManifest, Kind, Source
 from node.legacy.loading import load_manifest
@@ -26,8 +29,8 @@ from records.record import Record, State
 
 FAILURES_SHOWN = 50
 FAILURES_EXAMINED = 200  # of one job, for the names of their machines
-IMAGES_MAX = 48
-IMAGE_BYTES_MAX = 16 << 20  # of all of a task's results, which a thumbnail fetches
+TASKS_PER_IMAGE = 4  # that are examined for each image that is asked for
+IMAGE_BYTES_MAX = 100 << 20  # of all of a task's results, which a thumbnail fetches
 IMAGE_SUFFIXES = (".png", ".jpg", ".jpeg", ".gif", ".webp", ".bmp")
 
 
@@ -41,11 +44,11 @@ async def recent_jobs(call: Call, most: str = "30") -> object:
 
 async def job(call: Call, name: str) -> object:
     """Describe the newest job of a name."""
-    label = _label_of(call, name)
+    label = label_of(call, name)
     tally = Tally.of_job(call.core, label)
-    tries = lookup.newest_tries(call, call.core.queue.labels[label][:SQUARES_MAX])
+    keys = await search(call, label, "")
     report = [] if tally.is_active else await report_of(call, label)
-    shown = await squares(call, tries.keys)
+    shown = await squares(call, keys[:SQUARES_MAX])
     return await describe(call, tally, FAILURES_SHOWN, squares=shown, report=report)
 
 
@@ -61,6 +64,8 @@ async def describe(
     first = core.queue.records.get(tally.first, Record())
     stuck = None if summary.running else tally.first_waiting
     starts = (attempt.at for attempt in attempts(first))
+    period = period_of(core, tally.label)
+    stalls = Counter(stall_of(call, record) for record in tally.running)
     return {
         **summary._asdict(),
         "failures": rows(call, failures[:most_failures]),
@@ -71,7 +76,7 @@ async def describe(
         "directory": first.home.directory or None,
         "added": first.added,
         "started": min(filter(None, starts), default=None),
-        "finished": None if tally.is_active else tally.end,
+        "finished": None if tally.is_active else period.end,
         "colour": colour_of(call, summary.name),
         "failed_on": sorted({node for one in failures for node in failed_on(one)}),
         "failures_unread": summary.failed - len(failures),
@@ -79,36 +84,42 @@ async def describe(
         "is_newest": core.queue.last_under(summary.name) == tally.label,
         "fetch_note": fetches.sentence(fetches.fetchers_for(core, tally.samples)),
         "template": first.template or None,
+        "duration_text": period.text,
+        "paused": stalls["paused"],  # These and the next are among the running tasks.
+        "silent": stalls["suspect"] + stalls["lost"],
     }
 
 
 async def images(call: Call, name: str, most: str = "6") -> object:
-    """List the first image among the results of a job's first finished tasks."""
-    count = min(number("most", most), IMAGES_MAX)
-    keys = call.core.queue.labels[_label_of(call, name)][: 2 * count]
-    tries = lookup.newest_tries(call, keys)
-    found = []
-    for record in [record for record in tries if record.state is State.DONE][:count]:
-        size, digest = record.result_manifest()
-        if not digest or size > IMAGE_BYTES_MAX:
-            continue
-        run = record.runs[record.telling_run() or ""]
-        if call.is_passed_through(record, run):
-            manifest: Source | None = await call.role.files.read(digest, call.ghost)
-        else:
-            manifest = await call.role.files.find(digest, size, run.worker)
-        if manifest is not None:
-            path = await call.role.store.disk.submit(_first_image, manifest)
-            if path:
-                found.append((record.shown, path))
-    return found
+    """List so many images among a job's results, in the order of its tasks."""
+    count = number("most", most)
+    keys = await search(call, label_of(call, name), "")
+    records = call.core.queue.records
+    done = (
+        key for key in keys if key in records and records.head(key)[2] is State.DONE
+    )
+    found: list[tuple[str, str]] = []
+    for key in islice(done, TASKS_PER_IMAGE * count):
+        if len(found) >= count:
+            break
+        record = records[key]
+        found += [(record.shown, path) for path in await _images_of(call, record)]
+        await call.checkpoint()
+    return found[:count]
 
 
-def _label_of(call: Call, name: str) -> str:
-    label = call.core.queue.last_under(name)
-    if not label:
-        raise Refused(f"there is no job {quoted(name)}. See: leoronic_jobs")
-    return label
+async def _images_of(call: Call, record: Record) -> list[str]:
+    size, digest = record.result_manifest()
+    if not digest or size > IMAGE_BYTES_MAX:
+        return []
+    run = record.runs[record.telling_run() or ""]
+    if call.is_passed_through(record, run):
+        manifest: Source | None = await call.role.files.read(digest, call.ghost)
+    else:
+        manifest = await call.role.files.find(digest, size, run.worker)
+    if manifest is None:
+        return []
+    return await call.role.store.disk.submit(_images_in, manifest)
 
 
 def _newest(call: Call, labels: set[str], most: int) -> set[str]:
@@ -118,12 +129,12 @@ def _newest(call: Call, labels: set[str], most: int) -> set[str]:
     return set(sorted(in_order, key=lambda label: label not in active)[:most])
 
 
-def _first_image(manifest: Source) -> str:
+def _images_in(manifest: Source) -> list[str]:
     try:
         entries = load_manifest(manifest).entries.values()
     except (BadManifest, OSError):
-        return ""
+        return []
     files = [entry for entry in entries if entry.kind is Kind.FILE]
     if sum(entry.size for entry in files) > IMAGE_BYTES_MAX:
-        return ""
-    return next((f.path for f in files if f.path.lower().endswith(IMAGE_SUFFIXES)), "")
+        return []
+    return sorted(f.path for f in files if f.path.lower().endswith(IMAGE_SUFFIXES))

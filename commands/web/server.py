@@ -13,9 +13,11 @@ import fcntl
 import io
 import json
 import os
+import re
 import shutil
 import socket
 import socketserver
+import tempfile
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import BinaryIO, Iterator, Sequence, Tuple
@@ -23,10 +25,11 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 from commands.web import body, metrics
 from commands.web.access import KEY_ROUTE, Access, HttpRefusal, HttpRequest, new_ticket
+from commands.web.new_jobs import NewJobs
 from commands.web.result_cache import ResultCache, image_type
-from commands.web.uploads import Uploads, job_directory
+from commands.web.uploads import Uploads
 from commands.web.web import token_path
-from leoronic.shared.control import ask
+from leoronic.shared.control import ask, connect, output_of, read_parts
 
 IDLE_S = 600.0  # An open page sends a request every few seconds.
 LINGER_S = 5.0  # for a refused client to finish sending
@@ -63,6 +66,7 @@ class Server(ThreadingHTTPServer):
             lambda task, directory: ask("get", task, directory),
         )
         self.uploads = Uploads()
+        self.new_jobs = NewJobs()
         self.asked_at = time.monotonic()
         address = "" if is_lan else "127.0.0.1"
         try:
@@ -101,9 +105,9 @@ class Handler(BaseHTTPRequestHandler):
             status, text = error.status, str(error)
         except ConnectionError:
             status = 503
-            text = "this node has stopped; run leoronic_web on another one"
+            text = "this node has stopped"
         except OSError as error:
-            status, text = 503, str(error)
+            status, text = 500, str(error)
         except (LookupError, TypeError, ValueError) as error:
             status, text = 400, str(error)
         self.close_connection = True  # The request's body may be unread.
@@ -142,8 +146,7 @@ class Handler(BaseHTTPRequestHandler):
         self.server.access.check(request)
         self.server.asked_at = time.monotonic()
         if request.is_change:
-            self._change(request.route)
-            return _text("{}", JSON)
+            return _text(json.dumps(self._change(request.route)), JSON)
         return self._show(request)
 
     def _send(self, status: int, content: BinaryIO, media_type: str) -> None:
@@ -179,6 +182,8 @@ class Handler(BaseHTTPRequestHandler):
             raise HttpRefusal(404, "there is no such page")
         view, *words = route[1:]
         results = self.server.results
+        if view == "table":
+            return _job_table(re.sub(r"\.csv$", "", words[0]))
         if view == "files":
             return _text(json.dumps(list(results.sizes(words[0]).items())), JSON)
         if view in ("file", "image"):
@@ -189,25 +194,29 @@ class Handler(BaseHTTPRequestHandler):
         options = [f"{name}={query[name]}" for name in query if name != "key"]
         return _text(ask("view", "--", view, *words, *options), JSON)
 
-    def _change(self, route: list[str]) -> None:
+    def _change(self, route: list[str]) -> dict[str, str]:
         length = body.declared_length(self.headers)
         if route[:2] == ["api", "upload"]:
-            if len(route) != 4:
-                raise HttpRefusal(400, "nothing was stored; use /api/upload/NAME/FILE")
-            self.server.uploads.store(route[2], route[3], self._body(length))
-            return
+            job = "".join(route[2:3])
+            self.server.uploads.store(job, route[3:], self._body(length))
+            return {}
         _check_size(length or 0)
         data = bytearray()
         for piece in self._body(length):
             data += piece
             _check_size(len(data))
         given = json.loads(data.decode("utf-8"))
-        if route == ["api", "add"]:
-            _add_job(given["name"], given["command"], given["values"])
+        if route in (["api", "prepare"], ["api", "add"]):
+            jobs = self.server.new_jobs
+            job_of_form = given["name"], given["command"], given["values"]
+            if route[1] == "prepare":
+                return {"name": jobs.prepare(*job_of_form, given["token"])}
+            jobs.add(*job_of_form, given.get("token", ""))
         elif route == ["api", "do"] and given[0] in ALLOWED_VERBS:
             ask(*map(str, given))
         else:
             raise HttpRefusal(400, "the page cannot do that")
+        return {}
 
     def _body(self, length: int | None) -> Iterator[bytes]:
         is_awaited = self.headers.get("Expect", "").lower() == "100-continue"
@@ -235,12 +244,16 @@ def _page_file(name: str) -> Response:
     return open(os.path.join(PAGE, name), "rb"), media_type
 
 
-def _add_job(name: str, command: str, values: Sequence[str]) -> None:
-    directory = job_directory(name)
-    if values:
-        ask("map", "--no-wait", "--name", name, command, "--", *values, cwd=directory)
-    else:
-        ask("add", "--name", name, command, cwd=directory)
+def _job_table(name: str) -> Response:
+    """Return a job's table with its outputs, which may not fit into memory."""
+    table = tempfile.TemporaryFile()
+    others = []
+    with connect("get_output", "--csv", "--", name) as node:
+        for part in read_parts(node):
+            table.write(part.output)
+            others += [] if part.output else [part]
+    output_of(others)  # It raises if an output is missing.
+    return table, "text/csv; charset=utf-8"
 
 
 def _announce(url: str) -> None:

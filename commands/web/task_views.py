@@ -9,11 +9,13 @@ from typing import Container, Iterable, Iterator
 
 from commands.following import lookup, reasons
 from commands.following.printing import read_piece
+from commands.machines.nodes import node_state
 from commands.port.call import Call
-from commands.port.errors import parse_argument
-from commands.port.wording import counted
-from commands.tasks import get_queue
+from commands.port.errors import Refused, parse_argument
+from commands.port.wording import counted, quoted
+from commands.tasks import task_rows
 from commands.web.job_colours import colour_of
+from commands.web.task_search import search
 from records.compat import NamedTuple
 from records.record import Phase, Record, State
 
@@ -47,13 +49,16 @@ def attempts(record: Record) -> Iterator[Attempt]:
     """Yield the runs of a task."""
     for run_key, run in sorted(record.runs.items()):
         why = run.detail.get("why") or run.detail.get("cause")
+        is_cancelled = record.deleted and run_key == record.telling_run()
         yield Attempt(
             node=run.detail.get("node"),
             at=run.detail.get("at"),
             end=run.detail.get("end"),
             exit=run.detail.get("exit"),
             attempt=int(run_key.partition(".")[0]),
-            phase=run.phase.name.lower(),
+            phase="deleted"
+            if is_cancelled and not run.is_good
+            else run.phase.name.lower(),
             why="; ".join(
                 filter(None, ["a second copy" if run.is_sealed else "", why])
             ),
@@ -71,7 +76,7 @@ def failed_on(record: Record) -> list[str]:
 def rows(call: Call, records: list[Record]) -> list[dict[str, object]]:
     """Return the rows of `get_queue --json`, with what else the page shows."""
     records = [record for record in records if record.key in call.core.queue.records]
-    plain = get_queue.rows(call.core, [record.key for record in records])
+    plain = task_rows.rows(call.core, [record.key for record in records])
     return [
         {
             **row,
@@ -80,9 +85,35 @@ def rows(call: Call, records: list[Record]) -> list[dict[str, object]]:
             "directory": record.home.directory or None,
             "colour": colour_of(call, record.label.name),
             "failed_on": failed_on(record),
+            "stalled": stall_of(call, record),
+            "retry": _retry_of(call, record),
         }
         for row, record in zip(plain, records)
     ]
+
+
+def stall_of(call: Call, record: Record) -> str | None:
+    """Return the state of a running task's node if that is paused or silent."""
+    run = record.runs.get(record.telling_run() or "")
+    if run is None or record.state is not State.RUNNING:
+        return None
+    node_id = call.core.members.present.get(run.worker)
+    state = node_state(call.core, node_id) if node_id else "lost"
+    return state if state in ("paused", "suspect", "lost") else None
+
+
+def _retry_of(call: Call, record: Record) -> tuple[str, str] | None:
+    """Return the id and state of the try that has taken a task's place."""
+    newest = lookup.retry_of(call.core, record)
+    return None if newest is None else (newest.shown, newest.state.value)
+
+
+def label_of(call: Call, name: str) -> str:
+    """Return the label of the newest job with a name."""
+    label = call.core.queue.last_under(name)
+    if not label:
+        raise Refused(f"there is no job {quoted(name)}. See: leoronic_jobs")
+    return label
 
 
 async def squares(call: Call, keys: Iterable[str]) -> list[tuple[str, str]]:
@@ -91,54 +122,46 @@ async def squares(call: Call, keys: Iterable[str]) -> list[tuple[str, str]]:
 
 
 async def tasks(
-    call: Call, state: str = "", text: str = "", first: str = "0", most: str = "50"
+    call: Call,
+    state: str = "",
+    text: str = "",
+    first: str = "0",
+    most: str = "50",
+    job: str = "",
 ) -> object:
-    """List tasks, newest first. `text` is a job, an id prefix or in the command."""
+    """List the tasks that `search` finds, or a part of them, and count them all."""
     table = call.core.queue
     start = number("first", first)
-    job = table.labels.get(table.last_under(text), []) if text else []
-    keys = _newest_first(call, job or table.records.by_age(), state)
-    count = sum(n for each, n in table.counts.items() if state in ("", each.value))
-    if job and not state:
-        count = len(job)
-    elif text:
-        found = list(keys)
-        if not job:
-            found = await _search(call, found, text, start + TASKS_MAX)
+    keys: Iterator[str]
+    if text or job:
+        found = await search(call, label_of(call, job) if job else "", text)
+        found = list(_in_state(call, found, state)) if state else found
         keys, count = iter(found), len(found)
+    else:
+        keys = _in_state(call, reversed(table.records.by_age()), state)
+        count = sum(n for each, n in table.counts.items() if state in ("", each.value))
     stop = min(start + min(number("most", most), TASKS_MAX), count)
     page = list(islice(keys, min(start, stop), stop))
+    named = await search(call, table.last_under(text), "") if text in table.jobs else []
     return {
         "count": count,
         "tasks": rows(call, await lookup.load(call, page)),
-        "squares": await squares(call, job[: -SQUARES_MAX - 1 : -1]),
+        "squares": await squares(call, named[: -SQUARES_MAX - 1 : -1]),
         "colour": colour_of(call, text),
     }
 
 
-def _newest_first(call: Call, by_age: list[str], state: str) -> Iterator[str]:
+def _in_state(call: Call, keys: Iterable[str], state: str) -> Iterator[str]:
     """Yield those of some tasks that are in a state, or all."""
     records = call.core.queue.records
-    keys: Iterator[str] = reversed(by_age)
     # This skips most others quickly. A task is packed once all its runs have stopped.
     candidates: dict[str, Container[str]] = {
         State.WAITING.value: records.live,
         State.RUNNING.value: call.core.replicas.living,
     }
     if state:
-        keys = filter(candidates.get(state, records.packed).__contains__, keys)
+        keys = filter(candidates.get(state, records).__contains__, keys)
     return (key for key in keys if state in ("", records.head(key)[2].value))
-
-
-async def _search(call: Call, keys: list[str], text: str, most: int) -> list[str]:
-    matches: list[str] = []
-    for record in filter(None, map(call.core.queue.records.get, keys)):
-        if text in record.command or record.shown.startswith(text):
-            matches.append(record.key)
-            if len(matches) >= most:
-                break
-        await call.checkpoint()
-    return matches
 
 
 async def task(call: Call, word: str) -> object:
@@ -168,7 +191,8 @@ async def output(call: Call, word: str, which: str = "out", at: str = "0") -> ob
     decoder = codecs.getincrementaldecoder("utf-8")("replace")
     text = decoder.decode(data, final=not is_open and start + len(data) >= size)
     taken = len(data) - len(decoder.getstate()[0])
-    return {"text": text, "at": start + taken, "more": bool(data) or is_open}
+    more = bool(data) or is_open
+    return {"text": text, "at": start + taken, "more": more, "size": size}
 
 
 async def results_version(call: Call, word: str) -> object:

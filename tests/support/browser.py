@@ -3,18 +3,47 @@
 import base64
 import json
 import os
+import shutil
 import signal
 import subprocess
 import urllib.error
 import urllib.request
-from contextlib import suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
+
+import pytest
 
 from tests.support.helpers import children_of, free_port, until
 
 FLAGS = """--headless=new --no-sandbox --disable-gpu --disable-background-networking
 --disable-component-update --no-first-run --window-size=1200,900""".split()
 FLAGS.append("--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1")
+
+# Elements that stick out of the screen, and short words that are spread over two lines.
+LAYOUT_FAULTS = r"""
+const faults = [];
+if (document.documentElement.scrollWidth > innerWidth) faults.push("the page scrolls");
+for (const element of document.querySelectorAll("body *")) {
+    const isClipped = element.parentElement.closest(".graph, .cut");
+    const box = element.getBoundingClientRect();
+    if (!isClipped && box.right > innerWidth + 1) faults.push(element.outerHTML);
+}
+const walker = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+while (walker.nextNode()) {
+    const node = walker.currentNode;
+    const isProse = node.parentElement.closest(".prose, p, label, pre, .job, .banner");
+    const short = node.data.replace(/\S{20,}/g, (long) => " ".repeat(long.length));
+    for (const word of short.matchAll(isProse ? /\w+/g : /\S+/g)) {
+        const range = new Range();
+        range.setStart(node, word.index);
+        range.setEnd(node, word.index + word[0].length);
+        const tops = Array.from(range.getClientRects(), (box) => Math.round(box.top));
+        if (new Set(tops).size > 1) faults.push("broken: " + word[0]);
+    }
+}
+return faults;
+"""
+GIF = r"printf 'GIF89a\1\0\1\0\200\0\0\0\0\0\0\0\0,\0\0\0\0\1\0\1\0\0\2\2D\1\0;'"
 
 
 def request(url, body=None, **headers):
@@ -90,11 +119,50 @@ class Browser:
         self.driver.kill()
         self.driver.wait()
 
+    def devtools(self, command, **params):
+        """Send a command of the DevTools protocol."""
+        return self._call("/goog/cdp/execute", {"cmd": command, "params": params})
+
+    def point_at(self, selector):
+        """Scroll to an element, and return the coordinates of its middle."""
+        script = """const element = document.querySelector(arguments[0]);
+            element.scrollIntoView({block: "center"});
+            const box = element.getClientRects()[0];
+            return {x: box.x + box.width / 2, y: box.y + box.height / 2}"""
+        return self.run(script, selector)
+
+    def press(self, selector, times=1, **more):
+        """Click an element with the mouse, perhaps twice."""
+        where = self.point_at(selector)
+        for number in range(1, times + 1):
+            for kind in "mousePressed", "mouseReleased":
+                event = dict(where, type=kind, button="left", clickCount=number, **more)
+                self.devtools("Input.dispatchMouseEvent", **event)
+
+    def drop(self, selector, *paths):
+        """Drag files and folders from the disk onto an element."""
+        data = {"items": [], "files": list(map(str, paths)), "dragOperationsMask": 1}
+        where = self.point_at(selector)
+        for kind in "dragEnter", "dragOver", "drop":
+            self.devtools("Input.dispatchDragEvent", type=kind, data=data, **where)
+
+    def type(self, selector, text):
+        """Replace the text of a field."""
+        self.run("document.querySelector(arguments[0]).select()", selector)
+        self.devtools("Input.insertText", text=text)
+
+    def tabs(self):
+        """Return the handles of all tabs."""
+        return json.loads(request(self.url + "/window/handles")[1])["value"]
+
+    def switch_to(self, tab):
+        """Make a tab the one that the other methods use."""
+        self._call("/window", {"handle": tab})
+
     def set_viewport(self, width, height=900):
         """Lay the page out for a screen of this size."""
         size = dict(width=width, height=height, deviceScaleFactor=1, mobile=False)
-        command = {"cmd": "Emulation.setDeviceMetricsOverride", "params": size}
-        self._call("/goog/cdp/execute", command)
+        self.devtools("Emulation.setDeviceMetricsOverride", **size)
 
     def answer(self, is_yes):
         """Answer the open question; return its text."""
@@ -110,3 +178,12 @@ class Browser:
     def screenshot(self, path):
         data = json.loads(request(self.url + "/screenshot")[1])["value"]
         Path(path).write_bytes(base64.b64decode(data))
+
+
+@contextmanager
+def browser_at(url, tmp_path_factory):
+    if not shutil.which("chromedriver"):
+        pytest.skip("there is no browser: apt install chromium chromium-driver")
+    with closing(Browser(tmp_path_factory.mktemp("browser"))) as started:
+        started.open(url)
+        yield started

@@ -1,20 +1,20 @@
 // Requests to the page's server. The address brings the key, or a ticket that buys it
-// once. The key is then kept for this tab, and out of the address bar.
+// once. The key is then kept for all tabs of this server, and out of the address bar.
 
 import { spelt } from "./format.js";
 
 const given = new URLSearchParams(location.search);
 if (location.search) history.replaceState(null, "", location.pathname + location.hash);
-if (given.get("key")) sessionStorage.setItem("key", given.get("key"));
+if (given.get("key")) localStorage.setItem("key", given.get("key"));
 
 async function useTicket(ticket) {
 	const response = await fetch("/api/key?ticket=" + encodeURIComponent(ticket));
-	if (response.ok) sessionStorage.setItem("key", await response.json());
+	if (response.ok) localStorage.setItem("key", await response.json());
 }
 
 // If the ticket fails, the first request that needs the key says what to do.
 const started = given.has("ticket") && useTicket(given.get("ticket")).catch(() => {});
-const key = () => sessionStorage.getItem("key") || "";
+const key = () => localStorage.getItem("key") || "";
 let isLan = false;
 
 /** Join the parts of a path, escaping each. */
@@ -31,9 +31,8 @@ export async function request(route, options = {}) {
 
 export const post = (route, value) => request(route, { method: "POST", body: JSON.stringify(value) });
 
-/**
- * Return the address of a result file, for a link or an image. `kind` is file or image.
- * Links get copied, so they never carry a key that can change anything.
- */
-export const fileAddress = (kind, id, name) =>
-	`/api/${path(kind, id, ...name.split("/"))}` + (isLan ? "?key=" + key() : "");
+/** The address of a route, for a link. Links get copied, so they never carry a key that can change anything. */
+export const address = (...parts) => "/api/" + path(...parts) + (isLan ? "?key=" + key() : "");
+
+/** The address of a result file. `kind` is file or image. */
+export const fileAddress = (kind, id, name) => address(kind, id, ...name.split("/"));

@@ -3,10 +3,12 @@
 // Data from the cluster only ever becomes text nodes and attribute values, never markup.
 // A view builds a fresh tree on every refresh, and `update` copies the differences into
 // the page. Elements that did not change are left alone, so selection, focus, scroll
-// positions and half-typed input survive. Give list items a `data-key`.
+// positions and half-typed input survive. Give list items a `data-key`. An element with
+// `data-follows` stays scrolled to its end, until the user scrolls away from that.
 
 const SVG = "http://www.w3.org/2000/svg";
-const HANDLERS = ["onclick", "onchange", "onsubmit", "ondragover", "ondragleave", "ondrop"];
+const END_PX = 10; // A box that is this near its end counts as being there.
+const HANDLERS = ["onclick", "onchange", "oninput", "onsubmit", "ondragover", "ondragleave", "ondrop"];
 
 function fill(element, attributes, children) {
 	for (const [name, value] of Object.entries(attributes)) {
@@ -15,7 +17,7 @@ function fill(element, attributes, children) {
 		else if (name === "style") element.style.cssText = value;
 		else element.setAttribute(name, value);
 	}
-	element.append(...children.flat().filter(isShown));
+	for (const child of children.flat().filter(isShown)) element.append(child);
 	return element;
 }
 
@@ -55,11 +57,11 @@ function copyInto(shown, wanted) {
 		else shown.setAttribute(name, value);
 	}
 	for (const name of HANDLERS) shown[name] = wanted[name];
-	update(shown, Array.from(wanted.childNodes));
+	merge(shown, Array.from(wanted.childNodes));
 }
 
 /** Make the children of `parent` equal to `wanted`, reusing the nodes that are there. */
-export function update(parent, wanted) {
+function merge(parent, wanted) {
 	const available = new Map();
 	for (const node of parent.childNodes) {
 		const key = keyOf(node);
@@ -74,4 +76,12 @@ export function update(parent, wanted) {
 		if (shown && shown === next) next = next.nextSibling;
 		else parent.insertBefore(shown || node, next);
 	}
+}
+
+/** Show some elements as the children of `parent`. */
+export function update(parent, wanted) {
+	const followers = () => Array.from(parent.querySelectorAll("[data-follows]"));
+	const left = followers().filter((box) => box.scrollHeight - box.scrollTop - box.clientHeight > END_PX);
+	merge(parent, wanted);
+	for (const box of followers()) if (!left.includes(box)) box.scrollTop = box.scrollHeight;
 }

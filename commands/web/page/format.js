@@ -8,13 +8,16 @@ export function size(bytes) {
 }
 
 export function duration(seconds) {
-	const whole = Math.max(Math.round(seconds), 0);
+	const whole = Math.max(Math.floor(seconds), 0);
 	const two = (major, minor) => `${Math.floor(whole / major[0])}${major[1]}` +
 		`${String(Math.floor((whole % major[0]) / minor[0])).padStart(2, "0")}${minor[1]}`;
 	if (whole >= 86400) return two([86400, "d"], [3600, "h"]);
 	if (whole >= 3600) return two([3600, "h"], [60, "m"]);
 	return whole >= 60 ? two([60, "m"], [1, "s"]) : whole + "s";
 }
+
+/** A duration that has its fraction if it is short. */
+export const precise = (seconds) => seconds < 10 ? seconds.toFixed(2) + "s" : duration(seconds);
 
 export const count = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;
 

@@ -1,9 +1,12 @@
 // A job's entry in a list, and the view of one job.
 
-import { fileAddress, path, request } from "./api.js";
+import { address, fileAddress, path, request } from "./api.js";
 import { html } from "./dom.js";
 import { count, dated, duration, listed, spelt } from "./format.js";
 import { action, causeOf, directory, failedOn, jobLink, progress, section, squares, swatch, tally, taskTable, titleOf } from "./parts.js";
+import { searchedTasks } from "./search.js";
+
+const PAGE_IMAGES = 120; // Each request for more adds so many.
 
 function thumbnails(images) {
 	return images.length > 0 && html("div.thumbs", {}, images.map(([id, name]) =>
@@ -22,14 +25,12 @@ export function failuresOf(job) {
 	return `${job.failed.toLocaleString("en")} ${isDelivery ? "not delivered" : failedOn(job)}`;
 }
 
-export const took = (work) => work.started && work.finished >= work.started ? duration(work.finished - work.started) : "";
-
 function timing(job, now) {
-	if (job.waiting + job.running === 0) return job.finished && `finished ${dated(job.finished, now)}${took(job) && " after " + took(job)}`;
+	if (job.waiting + job.running === 0) return `${job.deleted ? "cancelled" : "finished"} ${dated(job.finished, now)} after ${job.duration_text}`;
 	if (!job.running) return "";
-	const soFar = job.started && `${duration(now - job.started)} so far`;
-	if (!job.time_left) return soFar;
-	return [soFar && html("span.extra", {}, soFar + ", "), `about ${duration(Math.max(job.time_left, 1))} left`];
+	const soFar = `${job.duration_text} so far`;
+	if (!job.time_left || job.paused + job.silent === job.running) return soFar;
+	return [html("span.extra", {}, soFar + ", "), `about ${duration(Math.max(job.time_left, 1))} left`];
 }
 
 function actions(job) {
@@ -44,7 +45,8 @@ function actions(job) {
 export function jobEntry(job, images, now, names = []) {
 	const [failure] = job.failures;
 	const example = failure && `${titleOf(failure)}: ${causeOf(failure)}`;
-	const state = [tally(job, ["done", "running", "waiting", "deleted"]), job.fetch_note || spelt(job.reason)].filter(Boolean).join(": ");
+	const counts = { ...job, running: job.running - job.paused - job.silent, "without contact": job.silent };
+	const state = [tally(counts, ["done", "running", "paused", "without contact", "waiting", "deleted"]), job.fetch_note || spelt(job.reason)].filter(Boolean).join(": ");
 	return html("div.job", { "data-key": job.name },
 		html("div.row.name", {}, html("b.cut", {}, swatch(job.colour), job.is_newest ? jobLink(job.name, names) : job.name + " (earlier)"),
 			html("code.soft.cut.grow.extra", { title: job.template || job.command }, job.template || job.command)),
@@ -60,15 +62,22 @@ export function jobEntry(job, images, now, names = []) {
 const report = (lines) => lines.length > 0 && html("div.card.report", { "data-key": "report" },
 	lines.map((line) => html(line.startsWith(" ") ? "p.prose.detail" : "p.prose", {}, line.trim())));
 
-export async function job(now, name) {
-	const [found, images] = await Promise.all([request(path("job", name)), request(path("images", name) + "?most=24")]);
-	const running = found.running ? (await request("tasks?" + new URLSearchParams({ state: "running", text: name }))).tasks : [];
-	const memory = running.length ? await request("memory") : {};
-	const more = found.failed - found.failures.length;
+export async function job(now, name, state, text, first, mostImages = PAGE_IMAGES) {
+	const most = Number(mostImages);
+	const addressOf = (...choice) => path("job", name, ...choice, most > PAGE_IMAGES ? most : "");
+	const [found, images, [, table]] = await Promise.all([
+		request(path("job", name)),
+		request(path("images", name) + "?most=" + (most + 1)),
+		searchedTasks(now, { job: name, state, text, first }, addressOf)]);
+	const moreImages = "#" + path("job", name, state || "", text || "", first || "", most + PAGE_IMAGES);
+	const hidden = found.failed - found.failures.length;
 	return [
-		html("div.stack", {}, html("div.card", {}, jobEntry(found, images, now.at)), report(found.report), squares(found.squares, found.colour)),
-		found.failures.length > 0 && section("failures", "Failures", taskTable(found.failures, now.at)),
-		running.length > 0 && section("running", "Running", taskTable(running, now.at, memory)),
-		html("p.soft", {}, more > 0 && `${more} more failed. `, html("a", { href: "#" + path("tasks", "", name) }, "List all of its tasks")),
+		html("div.stack", {},
+			html("div.card", {}, jobEntry(found, images.slice(0, most), now.at), images.length > most && html("a", { href: moreImages }, "Show more images")),
+			report(found.report), squares(found.squares, found.colour)),
+		found.failures.length > 0 && section("failures", "Failures", taskTable(found.failures, now.at, {}, true),
+			hidden > 0 && html("p.soft", {}, `${hidden} more failed. The table below has all.`)),
+		section("tasks", "Tasks", html("div.stack", {},
+			html("a", { href: address("table", name + ".csv") }, "Download the whole table, with each task's output (CSV)"), table)),
 	];
 }

@@ -48,8 +48,10 @@ function meters(node, usage) {
 	];
 }
 
+const isSilent = (node) => node.state === "lost" || node.state === "suspect";
+
 function actions(node) {
-	if (node.state === "lost" || node.state === "suspect") return [];
+	if (isSilent(node)) return [];
 	return [
 		node.paused ? action("Resume", ["resume", "--node", node.name]) : action("Pause", ["pause", "--node", node.name]),
 		node.draining ? action("Undrain", ["undrain", node.name]) : action("Drain", ["drain", node.name]),
@@ -68,6 +70,7 @@ function coresText(node) {
 
 /** A node's busy cores, or how much it has fetched while it fetches. */
 function activityText(node) {
+	if (node.state === "suspect") return "does not answer";
 	if (node.fetched === null) return coresText(node);
 	return node.fetched ? `fetching, ${size(node.fetched)} so far` : "fetching";
 }
@@ -88,7 +91,7 @@ function nodeCard(node, usage, memory, now, nodes) {
 		html("div.row.soft", { "data-key": id },
 			html("span.cut.grow", { title: command }, swatch(node.run_jobs[index][1]), taskLink(id, telling(command, commands))),
 			html("span.fixed", { title: "The memory that it uses now" }, memory[id] ? size(memory[id]) : ""),
-			html("span.fixed.elapsed", {}, node.paused ? "frozen" : began ? duration(now - began) : "")));
+			html("span.fixed.elapsed", {}, isSilent(node) ? "no contact" : node.paused ? "frozen" : began ? duration(now - began) : "")));
 	return html("div.card.node" + (usage ? "" : ".away"), { "data-key": node.id },
 		html("div.row", {}, html("b.cut.grow", { title: node.name }, nameOf(node, nodes)), badge(node.state)),
 		html("div.soft.prose", {}, `${node.address}, ${role}`),

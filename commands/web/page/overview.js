@@ -3,10 +3,10 @@
 
 import { path, request } from "./api.js";
 import { html } from "./dom.js";
-import { count, dated, duration } from "./format.js";
-import { failuresOf, jobEntry, origin, took } from "./jobs.js";
+import { count, dated, duration, precise } from "./format.js";
+import { failuresOf, jobEntry, origin } from "./jobs.js";
 import { nodeList } from "./nodes.js";
-import { directory, empty, jobLink, reasonOf, swatch, tally, taskAction, taskLink } from "./parts.js";
+import { directory, empty, jobLink, reasonOf, shownState, swatch, tally, taskAction, taskLink } from "./parts.js";
 import { activity } from "./timeline.js";
 import { readOverview } from "./title.js";
 
@@ -27,13 +27,13 @@ const moreLink = (route, text) => html("div.soft.more", { "data-key": "/more" },
 function joblessEntry(group, now) {
 	const { task, running, waiting } = group;
 	const others = running + waiting - 1;
-	const state = [running && !others ? "running on " + task.node : tally(group), reasonOf(task)].filter(Boolean).join(": ");
+	const state = [running && !others ? `${shownState(task)} on ${task.node}` : tally(group), reasonOf(task)].filter(Boolean).join(": ");
 	return html("div.job", { "data-key": "/" + task.owner },
 		html("div.row.name", {}, html("span.cut", {}, swatch(null), html("code", {}, taskLink(task.id, task.command)))),
 		origin(task, now),
 		html("div.row.buttons", {}, others ? html("a.soft.fixed", { href: "#tasks/" + task.state }, "and " + count(others, "more task")) : taskAction(task)),
 		html("div.row.soft.status", {}, html("span.cut.grow", { title: state }, state),
-			html("span.fixed", {}, task.started && `${duration(now - task.started)} so far`)));
+			html("span.fixed", {}, task.started && !task.stalled && `${duration(now - task.started)} so far`)));
 }
 
 async function unfinishedPanel(found, now) {
@@ -64,7 +64,7 @@ function pastRow(work, now, names) {
 		html("span.soft.cut", { title: [problem, rest, work.template || work.command].filter(Boolean).join("\n") }, html("span.bad", {}, problem), problem && rest && ", ", rest),
 		html("span.soft.cut.owner", { title: work.owner }, work.owner),
 		html("span.soft.extra", {}, directory(work)),
-		html("span.soft.fixed.extra", { title: "How long it ran" }, took(work)),
+		html("span.soft.fixed.extra", { title: "How long it took" }, work.duration_text || (work.duration !== null && precise(work.duration))),
 		html("span.soft.fixed", { title: "When it finished" }, dated(endOf(work), now)));
 }
 

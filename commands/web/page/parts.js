@@ -2,14 +2,15 @@
 
 import { path, post } from "./api.js";
 import { html } from "./dom.js";
-import { dated, duration, listed, size, spelt } from "./format.js";
+import { dated, duration, listed, precise, size, spelt } from "./format.js";
 
 export const STATES = ["done", "failed", "running", "waiting", "deleted"];
 const CONTEXT_CHARS = 4; // stay visible before the place where two names differ
+const COMMAND_CHARS_MAX = 500; // in a table; the task's own view has all
 const SHARED_CHARS_MIN = 6; // Cutting fewer would gain no room.
 
 export const isUnfinished = (task) => task.state === "waiting" || task.state === "running";
-export const badge = (state) => html("span.state." + state, {}, state);
+export const badge = (state) => html("span.state." + state.replace(" ", "-"), {}, state);
 export const empty = (...text) => html("div.card.empty", {}, ...text);
 export const taskLink = (id, text = id) => html("a", { href: "#" + path("task", id), title: id }, text);
 export const jobLink = (name, names = []) => html("a", { href: "#" + path("job", name), title: name }, telling(name, names));
@@ -39,11 +40,16 @@ export function directory({ owner, directory: whole }) {
 /** Ask main.js to draw the current view again now. */
 export const refresh = () => dispatchEvent(new Event("refresh"));
 
-/** A button that runs a command, such as ["retry", id], after an optional question. */
+let isActing = false;
+
+/** A button that runs a command, such as ["retry", id], after an optional question. A double click counts once. */
 export function action(label, words, question = "") {
-	async function run() {
-		if (question && !confirm(question)) return;
+	async function run(event) {
+		if (isActing || event.detail > 1 || (question && !confirm(question))) return;
+		isActing = true;
+		event.target.disabled = true; // The next drawing undoes this.
 		await post("do", words).catch((error) => alert(error.message));
+		isActing = false;
 		refresh();
 	}
 	return html("button", { onclick: run, "data-key": label, title: "leoronic " + words.join(" ") }, label);
@@ -78,26 +84,39 @@ export const causeOf = (task) => task.reason || `exit ${task.exit}`;
 export const titleOf = (task) => task.value ? `${task.name}[${task.value}]` : task.name || task.id;
 
 export function taskAction(task) {
-	if (!isUnfinished(task)) return action("Retry", ["retry", task.id]);
+	if (task.retry) return false; // A command would act on that try.
+	const again = shownState(task) === "done" && `${titleOf(task)} has succeeded. Run it again? That replaces its results.`;
+	if (!isUnfinished(task)) return action("Retry", ["retry", task.id], again);
 	const warning = task.state === "running" ? " It is running and will be stopped." : "";
 	return action("Delete", ["del_task", task.id], `Delete ${titleOf(task)}, added by ${task.owner}?${warning}`);
 }
 
-/** Show a finished task whose results did not come home as a problem, not as done. */
-export const shownState = (task) => task.undelivered ? "undelivered" : task.state;
+/** What has become of a task. Its state alone may be out of date, or hide that its results did not come home. */
+export function shownState(task) {
+	if (task.retry) return "retried";
+	if (task.stalled) return task.stalled === "paused" ? "paused" : "no contact";
+	return task.undelivered ? "undelivered" : task.state;
+}
 
-function taskRow(task, now, memory, tasks) {
+/** Where a task was tried again, and how that went. */
+export const retryNote = ({ retry }) => retry && html("div.prose", {}, "Its newest try is ", taskLink(retry[0]), ": " + retry[1]);
+
+function timeOf(task, now) {
+	if (task.duration !== null) return precise(task.duration);
+	return task.state === "running" && task.started && !task.stalled ? duration(now - task.started) : "";
+}
+
+function taskRow(task, now, memory, tasks, nameOf) {
 	const use = task.state === "running" && memory[task.id] && `uses ${size(memory[task.id])}`;
-	const elapsed = task.started ? duration((task.finished || now) - task.started) : "";
 	return html("tr", { "data-key": task.id },
-		html("td.col-task.cut", {}, swatch(task.colour), taskLink(task.id, telling(titleOf(task), tasks.map(titleOf)))),
+		html("td.col-task.prose", {}, swatch(task.colour), taskLink(task.id, nameOf(task))),
 		html("td.col-state", {}, badge(shownState(task))),
 		html("td.col-node.cut", { title: task.node }, telling(task.node || "", tasks.map((each) => each.node || ""))),
-		html("td.col-date.fixed", { title: "by " + task.owner }, dated(task.added, now)),
-		html("td.col-time.fixed", {}, elapsed),
+		html("td.col-date.fixed", { title: `added ${dated(task.added, now)} by ${task.owner}` }, task.started && dated(task.started, now)),
+		html("td.col-time.fixed", {}, timeOf(task, now)),
 		html("td.col-detail", {},
-			html("div.cut", { title: task.command }, html("code", {}, task.command)),
-			html("div.soft.prose", {}, [use, reasonOf(task)].filter(Boolean).join("; "))),
+			html("div.prose", {}, html("code", {}, task.command.slice(0, COMMAND_CHARS_MAX), task.command.length > COMMAND_CHARS_MAX && "…")),
+			html("div.soft.prose", {}, [use, reasonOf(task)].filter(Boolean).join("; "), retryNote(task))),
 		html("td.col-action", {}, (task.state === "failed" || isUnfinished(task)) && taskAction(task)));
 }
 
@@ -107,11 +126,13 @@ export function table(columns, rows, style = "") {
 	return html("table", { style }, html("thead", {}, html("tr", {}, heads)), html("tbody", {}, rows));
 }
 
-export function taskTable(tasks, now, memory = {}) {
-	const columns = [["task", "Task"], ["state", "State"], ["node", "Node"], ["date", "Added"], ["time", "Time"], ["detail", "Command"], ["action", ""]];
+/** A table of tasks. If all are of one job, it is enough to give their values. */
+export function taskTable(tasks, now, memory = {}, isOneJob = false) {
+	const nameOf = isOneJob ? (task) => task.value || task.id : titleOf;
+	const columns = [["task", "Task"], ["state", "State"], ["node", "Node"], ["date", "Started"], ["time", "Time"], ["detail", "Command"], ["action", ""]];
 	const longest = (textOf) => Math.max(0, ...tasks.map((task) => textOf(task).length));
-	const widths = `--task: ${longest(titleOf) + 7}ch; --node: ${longest((task) => task.node || "") + 6}ch`;
-	return table(columns, tasks.map((task) => taskRow(task, now, memory, tasks)), widths);
+	const widths = `--task: ${longest(nameOf) + 7}ch; --node: ${longest((task) => task.node || "") + 6}ch`;
+	return table(columns, tasks.map((task) => taskRow(task, now, memory, tasks, nameOf)), widths);
 }
 
 /** One small square for each task of a job, [id, state], coloured like its bar. */

@@ -14,7 +14,7 @@ const SMALL_NODE_PX = 36; // for all runs of one node
 const TICKS_S = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200];
 const TRANSFER_PX = 6;
 const MARGIN_PX = 4;
-const MARKS = [["run-failed", "failed"], ["run-lost", "node lost"], ["run-requeued", "requeued"], ["run-twice", "ran twice at once"]];
+const MARKS = [["run-failed", "failed"], ["run-cancelled", "cancelled"], ["run-lost", "node lost"], ["run-requeued", "requeued"], ["run-twice", "ran twice at once"]];
 
 function readRuns(rows, now) {
 	const runs = rows.map(([id, command, node, at, end, exit, attempt, phase, why, job]) =>
@@ -39,8 +39,9 @@ function assignLanes(intervals) {
 }
 
 function markOf(run) {
+	if (run.phase === "deleted") return "run-cancelled";
 	if (run.isTwice) return "run-twice";
-	if (run.phase === "lost" || run.phase === "void") return "run-lost";
+	if (run.phase === "lost" || run.phase === "undone") return "run-lost";
 	if (run.phase === "returned") return "run-requeued";
 	return run.exit ? "run-failed" : "";
 }

@@ -21,10 +21,12 @@ export function summary({ unfinished, finished: [last], jobless, last_task: task
 	}
 	if (jobless.length > 0) return [tally({ running: sum("running"), waiting: sum("waiting") + progress.waiting }), 0, false];
 	if (task && !task.name && task.finished > (last ? last.finished : 0)) {
-		return shownState(task) === "done" ? [`Done: ${task.id}`, 1, false] : [`1 ${shownState(task)}: ${task.id}`, 1, true];
+		if (task.state === "deleted") return [`Cancelled: ${task.id}`, 0, false];
+		return task.state === "done" && !task.undelivered ? [`Done: ${task.id}`, 1, false] : [`1 ${shownState(task)}: ${task.id}`, 1, true];
 	}
 	if (!last) return ["", 0, false];
-	return [`${tally(last, ["failed", "deleted"]) || "Done"}: ${last.name}`, 1, last.failed + last.deleted > 0];
+	if (last.deleted && !last.failed) return [`Cancelled: ${last.name}`, 0, false];
+	return [`${tally(last, ["failed"]) || "Done"}: ${last.name}`, 1, last.failed > 0];
 }
 
 function show(text, share, isBad) {

@@ -78,13 +78,13 @@ def test_data_that_is_piped_to_curl_is_stored(page, size):
     words = ["curl", "-fsS", "--noproxy", "*", "-H", "X-Leoronic-Key: " + page.key]
     words += ["-T", "-", page.url + "api/upload/job/f"]
     assert subprocess.check_output(words, input=data) == b"{}"
-    assert page.files() == {"f": data}
+    assert page.files() == {"f": data, "f.~1~": b"old"}
 
 
 def test_chunks_may_have_extensions_and_trailers_and_may_carry_json(page):
     data = b"A;x=y\r\n0123456789\r\n2 \r\n\r\n\r\n0\r\nTrailer: z\r\n\r\n"
     assert page.send(["Transfer-Encoding: Chunked"], data) == 200
-    assert page.files() == {"f": b"0123456789\r\n"}
+    assert page.files() == {"f": b"0123456789\r\n", "f.~1~": b"old"}
     data = b'3\r\n["u\r\n8\r\nndrain"]\r\n0\r\n\r\n'
     assert page.send([CHUNKED], data, path="do") == 200
 
@@ -154,10 +154,31 @@ def test_a_full_disk_is_reported_and_changes_nothing():
         assert page.files() == {"f": b"old"}
 
 
-@pytest.mark.parametrize("path", ["job/f/g", "job/", "job/%2e%2e", "job", "%2e%2e/f"])
+@pytest.mark.parametrize(
+    "path",
+    ["job/a/%2e%2e/g", "job/a%2fg", "all/f", "job/", "job/%2e%2e", "job", "%2e%2e/f"],
+)
 def test_a_path_that_names_no_file_of_the_job_is_refused(page, path):
     assert page.put(b"new", path)[0] == 400
     assert page.files() == {"f": b"old"}
+
+
+def test_an_upload_loses_no_earlier_one(page):
+    for data in b"old", b"new", b"new", b"newer":
+        assert page.put(data)[0] == 200
+    assert page.files() == {"f": b"newer", "f.~1~": b"old", "f.~2~": b"new"}
+
+
+def test_a_form_that_is_sent_twice_adds_one_job(page, node):
+    def post(route, **more):
+        form = {"name": "job", "command": "cat {}", "values": ["f"], "token": "1"}
+        return request(page.url + route, {**form, **more}, X_Leoronic_Key=page.key)
+
+    assert post("api/prepare") == post("api/prepare") == (200, '{"name": "job-2"}')
+    assert post("api/prepare", token="2", values=["g"]) == (200, '{"name": "job"}')
+    assert post("api/add", values=[])[0] == 400 and not node.rows()
+    assert post("api/add") == post("api/add") == (200, "{}")
+    assert len(node.rows()) == 1
 
 
 def test_names_that_are_not_utf_8_stay_apart(page):
@@ -174,7 +195,15 @@ def test_an_upload_does_not_write_through_a_link(page, node):
     (page.directory.parent / "linked").symlink_to(outside)
     assert page.put(b"new", "job/soft")[0] == page.put(b"new", "job/hard")[0] == 200
     assert page.put(b"new", "linked/f")[0] == 409
-    assert page.files() == {"f": b"old", "soft": b"new", "hard": b"new"}
+    (page.directory / "inner").symlink_to(outside)
+    assert page.put(b"new", "job/inner/f")[0] == 409
+    (page.directory / "inner").unlink()
+    assert page.files() == {
+        "f": b"old",
+        "soft": b"new",
+        "hard": b"new",
+        "hard.~1~": b"mine",
+    }
     assert [path.read_text() for path in outside.iterdir()] == ["mine"]
 
 

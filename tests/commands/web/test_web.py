@@ -6,7 +6,6 @@ import re
 import shutil
 import subprocess
 import threading
-from contextlib import closing, contextmanager
 from functools import partial
 from http.client import HTTPException
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
@@ -14,70 +13,9 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 import pytest
 
 from commands.web.access import new_ticket
-from tests.support.browser import Browser, request
+from tests.support.browser import GIF, LAYOUT_FAULTS, browser_at, request
 from tests.support.clusters.nodes import Cluster, Member, until
 from tests.support.figures import within
-
-# Elements that stick out of the screen, and words that are spread over two lines.
-LAYOUT_FAULTS = r"""
-const faults = [];
-if (document.documentElement.scrollWidth > innerWidth) faults.push("the page scrolls");
-for (const element of document.querySelectorAll("body *")) {
-    const isClipped = element.parentElement.closest("pre, .graph, .cut, .prose");
-    const box = element.getBoundingClientRect();
-    if (!isClipped && box.right > innerWidth + 1) faults.push(element.outerHTML);
-}
-const walker = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
-while (walker.nextNode()) {
-    const node = walker.currentNode;
-    const isProse = node.parentElement.closest(".prose, p, label");
-    for (const word of node.data.matchAll(isProse ? /\w+/g : /\S+/g)) {
-        const range = new Range();
-        range.setStart(node, word.index);
-        range.setEnd(node, word.index + word[0].length);
-        const tops = Array.from(range.getClientRects(), (box) => Math.round(box.top));
-        if (new Set(tops).size > 1) faults.push("broken: " + word[0]);
-    }
-}
-return faults;
-"""
-GIF = r"printf 'GIF89a\1\0\1\0\200\0\0\0\0\0\0\0\0,\0\0\0\0\1\0\1\0\0\2\2D\1\0;'"
-
-
-@pytest.fixture(scope="module")
-def cluster():
-    with Cluster(3, first=91) as cluster:
-        yield cluster
-
-
-@pytest.fixture(scope="module")
-def address(cluster):
-    """The page's address and key."""
-    url, _, key = cluster.nodes[0].call("leoronic_web").strip().partition("?key=")
-    return url, key
-
-
-@contextmanager
-def browser_at(url, tmp_path_factory):
-    if not shutil.which("chromedriver"):
-        pytest.skip("there is no browser: apt install chromium chromium-driver")
-    with closing(Browser(tmp_path_factory.mktemp("browser"))) as started:
-        started.open(url)
-        yield started
-
-
-@pytest.fixture(scope="module")
-def browser(address, tmp_path_factory):
-    with browser_at("?key=".join(address), tmp_path_factory) as started:
-        yield started
-
-
-@pytest.fixture(autouse=True)
-def _empty_queue_afterwards(request):
-    cluster = "cluster" in request.fixturenames and request.getfixturevalue("cluster")
-    yield
-    if cluster:
-        cluster.reset()
 
 
 @pytest.mark.slow
@@ -216,7 +154,7 @@ def test_a_waiting_job_says_why_and_is_one_box_of_the_graph(cluster, browser, ad
 
 
 @pytest.mark.slow
-def test_idle_nodes_say_why_and_long_names_show_where_they_differ(cluster, browser):
+def test_idle_nodes_say_why_and_long_names_are_shown_whole(cluster, browser):
     first = cluster.nodes[0]
     values = [f"{'a-long-folder/' * 4}IMG_{n}_final_version.jpg" for n in (1, 2)]
     first.call(
@@ -225,13 +163,7 @@ def test_idle_nodes_say_why_and_long_names_show_where_they_differ(cluster, brows
     for view in ("jobs", "nodes"):
         browser.show(view, "idle: it lacks the cores")
     browser.show("tasks/waiting", "2_final")
-    visible = """return [...document.querySelectorAll("td.col-task")].map((cell) => {
-        const text = cell.querySelector(".telling").lastChild.firstChild;
-        const range = new Range(), at = text.data.search(/[12]/);
-        range.setStart(text, at), range.setEnd(text, at + 1);
-        return range.getBoundingClientRect().right < cell.getBoundingClientRect().right;
-    })"""
-    assert browser.run(visible) == [True, True]
+    assert all(value in browser.text() for value in values)
     first.call("leoronic_del_task", "wide")
 
 
@@ -330,7 +262,7 @@ def test_running_jobs_and_all_nodes_fit_one_screen_and_delete_names_the_owner(
             assert browser.run(bottom + ".bottom + scrollY", part) <= 700
     owner = json.loads(request(address[0] + "api/job/wide2")[1])["owner"]
     assert owner.endswith(cluster.nodes[1].address)
-    browser.show("job/wide2", "List all of its tasks")
+    browser.show("job/wide2", "Download the whole table")
     browser.click("Delete")
     assert "wide2, added by " + owner in browser.answer(is_yes=False)
     cluster.nodes[0].call("leoronic_del_task", "--yes", *names)
@@ -392,10 +324,10 @@ def test_a_ticket_opens_the_page_and_its_links_carry_no_key_that_can_change_thin
     printed = cluster.nodes[0].call("leoronic_web", *options).strip()
     port, key = re.fullmatch(r".*:(\d+)/\?key=(.*)", printed).groups()
     url = "http://127.0.0.1:%s/" % port
-    browser.run("sessionStorage.clear()")
+    browser.run("localStorage.clear()")
     browser.open("%s?ticket=%s#task/%s/files" % (url, new_ticket(key), picture))
     until("the image", lambda: browser.run("return document.images[0]?.naturalWidth"))
-    assert browser.run("return sessionStorage.getItem('key')") == key
+    assert browser.run("return localStorage.getItem('key')") == key
     assert browser.run("return location.search") == ""
     assert (key in browser.run("return document.body.innerHTML")) == bool(options)
 
