@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Callable
 from cluster.base import Node
 from cluster.working.pausing import SensorReading
 from cluster.working.wakefulness import Wakefulness
+from commands.port.wording import typed
 from net import Fields
 from node.config.node_settings import Settings
 from node.futures import spawn
@@ -129,8 +130,9 @@ class MachineSharing:
             return self._read_sensors()
         except ImportError:
             self._sensed = []
-            install = f"apt install python3-psutil, or {sys.executable} -m pip install"
-            remedy = f"Install it ({install} psutil) and restart this node"
+            pip = f"{typed(sys.executable)} -m pip install psutil"
+            install = f"apt install python3-psutil, or {pip}"
+            remedy = f"Install it ({install}) and restart this node"
             return SensorReading(), (f"without psutil, {names} can't work", remedy)
         except Exception as error:  # Drivers report all sorts of things to psutil.
             remedy = "Update psutil, or unset that"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from typing import TYPE_CHECKING, Sequence
 
 from cluster.scheduling.jobs.halting import is_halted
@@ -24,7 +23,7 @@ from commands.following.lookup import title
 from commands.following.task_list import TaskList
 from commands.port.call import Call
 from commands.port.terms import SHELL_TERMS, Terms
-from commands.port.wording import counted, listed
+from commands.port.wording import counted, listed, typed_path
 from leoronic.shared.credentials import has_known_name
 from records.ended import CauseKind, classify
 from records.record import Evidence, Record, State, evidence_in
@@ -204,7 +203,7 @@ def sending_advice(core: Core, record: Record, terms: Terms) -> str:
 def _advice_to_send(void: str, terms: Terms) -> str:
     unsent = _UNSENT.fullmatch(void)
     if unsent:
-        return f". To send it, add: {terms.send} {_as_word(unsent[1])}"
+        return f". To send it, add: {terms.send} {typed_path(unsent[1])}"
     return f". {_remedy_for_move(void, terms)}" if _WITHHELD.fullmatch(void) else ""
 
 
@@ -236,14 +235,9 @@ def _remedy_for_move(void: str, terms: Terms) -> str:
         cache = re.match(r"~/\.cache/[^/]+", withheld[1])
         if cache and not has_known_name(path):  # A model has many files.
             path = cache[0]
-        return f"To let other machines read it, add: {terms.send} {_as_word(path)}"
+        return f"To let other machines read it, add: {terms.send} {typed_path(path)}"
     remedy = f"To use other machines, add: {terms.nodes_programs}"
     return remedy if "set-id" in void else ""
-
-
-def _as_word(path: str) -> str:
-    is_in_home = path.startswith("~/")
-    return "~/" + shlex.quote(path[2:]) if is_in_home else shlex.quote(path)
 
 
 class Avoidances:

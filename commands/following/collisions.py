@@ -5,8 +5,7 @@ The notice comes with the first such task, so an interrupted command has shown i
 
 from __future__ import annotations
 
-import shlex
-
+from commands.port.wording import typed_path
 from node.contents.delivery_notes import SEPARATOR, collisions_in
 from records.record import Record
 
@@ -40,5 +39,5 @@ def _advice(path: str) -> str:
         "If it is a scratch file, remove it in the command, or name what you want with "
         "--results. "
         "To collect lines in one file, let the tasks print them, and redirect outside "
-        f"the quotes: leoronic_map 'COMMAND' -- VALUE... >>{shlex.quote(path)}"
+        f"the quotes: leoronic_map 'COMMAND' -- VALUE... >>{typed_path(path)}"
     )

@@ -11,7 +11,6 @@ from __future__ import annotations
 import io
 import os
 import re
-import shlex
 from typing import Iterator, NamedTuple
 
 from commands.inputs import piece_header
@@ -23,7 +22,7 @@ from commands.inputs.sequence_records import (
     sequence_format,
     skip_line,
 )
-from commands.port.wording import quoted
+from commands.port.wording import quoted, typed_path
 
 # Without --block: enough pieces to keep a few machines busy to the end, each of which
 # is worth a task and crosses a 100 Mbit network within seconds.
@@ -114,7 +113,7 @@ class Cutter:
     def refusal(self) -> str:
         """Return why no task could use its piece, and what to type; or ''."""
         name = quoted(self._name)
-        word = shlex.quote(self._name)
+        word = typed_path(self._name)
         for start, program in _UNPACKERS.items():
             if re.match(start, self._sample, re.DOTALL):
                 remedy = f"Unpack it first: {program} {word} >{word}.unpacked"

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import shlex
 from typing import Iterable, Iterator, Mapping, Sequence
 
 from commands.inputs.copy_plan import CopyPlan
 from commands.inputs.input_request import UNSENDABLE, ChosenInputs, InputPart
-from commands.port.wording import amount, counted, listed
+from commands.port.wording import amount, counted, listed, typed_path
 from leoronic.shared.file_choice import Omission, Reason
 from node.terminal import printable
 from records.ways import Way
@@ -130,10 +129,9 @@ def _by_reason(left_out: Sequence[Omission]) -> Iterator[str]:
         groups.setdefault(omission.reason, []).append(omission)
     for reason, group in groups.items():
         paths = [omission.path for omission in group]
-        first = group[0]
-        advice = ""
-        if first.is_named and reason.can_be_sent:
-            advice = f"; add --send {shlex.quote(first.path)}"
+        named = (each.path for each in group[:NAMES_SHOWN] if each.is_named)
+        options = "".join(f" --send {typed_path(path)}" for path in named)
+        advice = "; add" + options if options and reason.can_be_sent else ""
         yield f"{listed(paths, NAMES_SHOWN)} ({reason.value}{advice})"
 
 

@@ -6,7 +6,7 @@ import re
 from typing import Mapping
 
 from commands.port.other_tools import Topic, find_counterpart
-from commands.port.wording import quoted
+from commands.port.wording import quoted, typed, typed_path
 
 DIRECTIVES_MAX = 10
 _DIRECTIVE = re.compile(r"(?m)^#SBATCH[ \t]+(--[\w-]+|-\w)[= \t]*(\S*)")
@@ -37,7 +37,9 @@ def _advice(name: str, value: str, path: str) -> str:
         return ""
     numbers = _RANGE.sub(_as_braces, value.partition("%")[0]).replace(",", " ")
     advice = row.advice_for(value).replace("{1..9}", numbers)
-    return "; " + advice.replace("job.sh", path)
+    return "; " + re.sub(
+        "'(.*)job.sh'", lambda x: typed(x[1] + typed_path(path)), advice
+    )
 
 
 def _as_braces(found: re.Match[str]) -> str:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from itertools import chain, islice
 from typing import Iterable, Mapping, Sequence
 
@@ -15,7 +14,7 @@ from commands.inputs.input_request import UNLISTED, InputPart, InputRequest
 from commands.inputs.outside_paths import OutsidePaths
 from commands.inputs.secret_use import small_texts, with_secrets
 from commands.port.remote_work import WorkSite
-from commands.port.wording import quoted
+from commands.port.wording import quoted, typed_path
 from commands.software import code_variables
 from commands.software.searches import once_per_text
 from commands.software.survey import Shell, Survey, Surveyor
@@ -121,7 +120,7 @@ def _with_secrets(
         # A view would notice too, but perhaps only after the run has had an effect.
         word = plan.named_secret
         why = f"it names {quoted(word)}, which is private"
-        why += f". To use others, add: --send {shlex.quote(word)}"
+        why += f". To use others, add: --send {typed_path(word)}"
         survey = survey._replace(submitter=survey.submitter._replace(home_only=why))
     return with_secrets(survey, site.state, request.variables, texts, paths)
 

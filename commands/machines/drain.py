@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import shlex
 from typing import TYPE_CHECKING
 
 from commands.machines.nodes import QUIET_S, node_or_this, send_order
 from commands.port.call import Call
 from commands.port.errors import TIMED_OUT, parse_seconds
-from commands.port.wording import counted
+from commands.port.wording import counted, typed
 from node.links.services import Service
 
 if TYPE_CHECKING:
@@ -52,7 +51,7 @@ async def _wait_until_idle(
             call.err(
                 f"timed out with {counted(running)} still running. The node keeps "
                 "draining; to undo that, type: "
-                + " ".join(["leoronic_undrain", *map(shlex.quote, words)])
+                + " ".join(["leoronic_undrain", *map(typed, words)])
             )
             return TIMED_OUT
         await call.sleep(min(DRAIN_POLL_S, deadline - core.now))

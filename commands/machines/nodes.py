@@ -16,7 +16,7 @@ from commands.port.call import Call
 from commands.port.columns import TextTable, cut, width_of
 from commands.port.errors import NoComrade, Refused
 from commands.port.short_names import ShortNames, is_shown_as
-from commands.port.wording import quoted
+from commands.port.wording import quoted, typed
 from node.links.services import Service
 from node.terminal import printable
 from node.view.abilities import NO_OVERLAY
@@ -132,7 +132,7 @@ def table(core: Core, width: int) -> tuple[str, list[list[str]]]:
     for row, entry in zip(rows, entries):
         if width and row["state"] == "paused":
             note = f"  paused: {row['paused']}"
-            advised = f"{note}. To end that: leoronic_resume {row['name']}"
+            advised = f"{note}. To end that: leoronic_resume {typed(row['name'])}"
             if row["paused"] == BY_USER and len(advised) <= width:
                 note = advised
             entry.append(cut(printable(note), width))

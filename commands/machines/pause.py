@@ -5,7 +5,7 @@ from __future__ import annotations
 from commands.machines.nodes import ORDER_S, find_node, nodes_called
 from commands.port.call import Call
 from commands.port.errors import Refused, UsageError, invalid_argument, parse_seconds
-from commands.port.wording import counted, quoted
+from commands.port.wording import counted, quoted, typed
 from net import Fields
 from node.links.services import Service
 from records.units import format_duration, is_duration
@@ -28,7 +28,7 @@ async def pause(call: Call) -> None:
         name = _known(call, word, "neither a node nor a time such as 90s, 10m or 1h30m")
     if words[1:]:
         raise call.usage_error(f"unexpected argument {quoted(words[1])}")
-    undo = f"leoronic_resume {name}" if name else "leoronic_resume"
+    undo = f"leoronic_resume {typed(name)}" if name else "leoronic_resume"
     seconds = parse_seconds("T", words[0]) if words else None
     if seconds == 0:
         raise invalid_argument("T", words[0], f"To end a pause, type: {undo}")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import Refused, invalid_argument
+from commands.port.wording import typed
 from node.config import setting_slips
 
 TAG_CHARS_MAX = 200
@@ -16,7 +17,8 @@ async def add_tag(call: Call) -> None:
     meant = setting_slips.tags_meant(" ".join(tags))
     if meant:
         added = setting_slips.listed_tags(" ".join(tags))
-        call.err(f"added {added}. You may mean: leoronic_add_tag {meant}")
+        words = " ".join(map(typed, meant.split()))
+        call.err(f"added {added}. You may mean: leoronic_add_tag {words}")
     await call.wait_for_room()  # The scheduler sees them in the next turn.
 
 

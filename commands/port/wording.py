@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import shlex
 from typing import Mapping, Sequence
 
 from commands.port.columns import cut
@@ -15,6 +17,25 @@ def quoted(text: str) -> str:
     """Show a user's text safely, in quotes if it is empty or has blanks at an end."""
     shown = cut(printable(text[: QUOTED_CHARS_MAX + 1]), QUOTED_CHARS_MAX)
     return shown if shown and shown == shown.strip() else f'"{shown}"'
+
+
+def typed(word: str) -> str:
+    """Quote a word of an advised command, in a form that `printable` leaves alone."""
+    if word.isprintable():
+        return shlex.quote(word)
+    parts = (c if c.isprintable() and c not in "'\\" else _escaped(c) for c in word)
+    return f"$'{''.join(parts)}'"
+
+
+def _escaped(character: str) -> str:
+    return "".join(f"\\x{byte:02x}" for byte in os.fsencode(character))
+
+
+def typed_path(path: str) -> str:
+    """Quote a path, which may begin with ~/, so that it cannot pass for an option."""
+    if path.startswith("~/"):
+        return "~/" + typed(path[2:])
+    return typed("./" + path if path.startswith("-") else path)
 
 
 def counted(count: int, noun: str = "task") -> str:
