@@ -39,13 +39,14 @@ _LEAD_CHARS_MAX = 80
 # From here on, a line is for the shell of another machine, or quotes a task's error.
 _FOREIGN = r"\bthere: .*|\(exit \d+\): .*?(?=; its results |$)"
 _QUOTED = r"""(?<!\w)(?:'[^']*'|"[^"]*"|`[^`]*`)"""
-# A command after a colon ends with its sentence, and any other with its clause.
+# A command after a colon ends with its sentence; any other, or options, with a clause.
 _SENTENCE = rf"(?s)(?:{_QUOTED}|.)*?(?=(?<=[^\s.])\. [A-Z]|, (?:or|and|then) |$)"
 _CLAUSE = rf"(?s)(?:{_QUOTED}|.)*?(?=(?<=[^\s.])[.,;] | (?:or|and|to) |$)"
 _COMMAND_START = (
-    r"(?:(?<=: )|(?<=^  ))(?<!^leoronic: )(?=\w+=\S|(?:leoronic\w*|bash|chmod|cp"
-    r"|export|kill|loginctl|mv|python3|rm|scancel|scp|source|ssh\S*|sudo|systemctl) )"
-    r"|(?<=\b[Tt]ype: )|(?<=\bwith: )|(?<=\bthere: )"
+    r"(?:(?<=: )|(?<=^  ))(?<!^leoronic: )(?=\w+=\S|(?:leoronic\w*|apt|bash|chmod"
+    r"|cp|export|kill|loginctl|mv|python3|rm|scancel|source|ssh\S*|sudo|systemctl) )"
+    r"|(?<=\b[Tt]ype: )|(?<=\bwith: )|(?<=\bthere: )|(?<=\b[Ww]rite: )|(?<=\bfirst: )"
+    r"|(?<=\bthrough: )|(?:(?<=\b[Aa]dd: )|(?<=\b[Tt]ry: )|(?<=\badd ))(?=-)"
 )
 # A quotation, a question's end, a few words in brackets, or an option with its value.
 _PHRASE = _QUOTED + r"| \[y/N\]|\[[^][]{1,30}\]|\([^()]{1,30}\)|--[a-z-]+ [^\s'\"-]+"
@@ -116,7 +117,8 @@ def _unbreakable(line: str, names: list[Match[str]]) -> Iterator[tuple[int, int]
     yield from (phrase.span() for phrase in re.finditer(_PHRASE, line))
     for start in (x.start() for x in [*names, *re.finditer(_COMMAND_START, line)]):
         before = line[:start].rstrip().lower()
-        pattern = _SENTENCE if before[-1:] in ("", ":") else _CLAUSE
+        is_sentence = before[-1:] in ("", ":") and not line.startswith("-", start)
+        pattern = _SENTENCE if is_sentence else _CLAUSE
         command = re.compile(pattern).match(line, start)
         if command and not before.endswith("usage:"):
             yield command.span()
