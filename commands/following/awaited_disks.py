@@ -7,7 +7,7 @@ other gives up after a while, since a script must not hang. The job stays in bot
 from __future__ import annotations
 
 from cluster.disk_waits import PATIENCE_S, DiskPatience, obstacle_of
-from commands.following.lookup import is_awaited, title
+from commands.following.lookup import is_awaited, title, word_for
 from commands.port.call import Call
 from commands.port.errors import Refused
 from node.futures import NEVER
@@ -22,8 +22,7 @@ LOOK_S = 0.5
 class DiskAwaited(Refused):
     """A call has stopped waiting for a disk."""
 
-    def __init__(self, record: Record, obstacle: str) -> None:
-        name = job_word(record)
+    def __init__(self, name: str, obstacle: str) -> None:
         super().__init__(
             f"stopped waiting after {PATIENCE_S:.0f} s: {obstacle}. The job stays, and "
             f"continues when the disk is ready. To follow it: leoronic_wait {name}"
@@ -89,7 +88,8 @@ class DiskWait:
             self._tell(record, obstacle)
         if not (obstacle and is_over) or await self._call.caller.is_at_prompt():
             return False
-        self.refusal = self.refusal or DiskAwaited(record, obstacle)
+        name = word_for(core, record.label) or record.shown
+        self.refusal = self.refusal or DiskAwaited(name, obstacle)
         return True
 
     def _tell(self, record: Record, obstacle: str) -> None:

@@ -8,7 +8,7 @@ from cluster.scheduling.jobs.streaks import DOUBT_S
 from cluster.scheduling.rules.eligibility import FAILING
 from cluster.scheduling.rules.pairing import Pairing
 from commands.following import reasons
-from commands.following.awaited_disks import job_word
+from commands.following.lookup import word_for
 from commands.port.wording import listed
 from records.record import Record
 
@@ -53,7 +53,8 @@ class HeldMachines:
                 names = {worker.name for worker in reasons.left_out(self._core, record)}
                 if names - self._reported:
                     self._reported |= names
-                    yield left_out_message(sorted(names), job_word(record))
+                    job = word_for(self._core, record.label) or record.shown
+                    yield left_out_message(sorted(names), job)
 
 
 def left_out_message(names: Sequence[str], job: str) -> str:

@@ -2,7 +2,8 @@
 
 A word is tried in this order: `last` (the task added last), a whole id, the name of a
 job, the beginning of an id. A job's name means all tasks of the newest job of that
-name, each by its newest try. Each verb decides for itself what `all` means.
+name, each by its newest try. Each verb decides for itself what `all` means. A job whose
+name has come to mean something else is still known by its label, NAME/KEY.
 
 Whatever a message or a table calls a task or a job means it too: `resize[a.jpg]`, the
 same with its id in parentheses, and the short forms of short_names.py.
@@ -22,7 +23,7 @@ from commands.port.short_names import ShortNames, is_shown_as
 from commands.port.wording import counted, listed, quoted
 from node.terminal import printable
 from records.compat import NamedTuple
-from records.record import UNFINISHED, Record
+from records.record import UNFINISHED, Label, Record
 
 if TYPE_CHECKING:
     from cluster.core import Core
@@ -72,7 +73,7 @@ async def match(call: Call, word: str) -> Match:
     try:
         return Match(listing(call, [find_task(call.core, word)]), "")
     except Refused:
-        label = queue.last_under(word)
+        label = word if word in queue.labels else queue.last_under(word)
         if not label:
             raise
     # The first tries decide the order, so that a map stays in the order of its values.
@@ -125,6 +126,12 @@ def _only_one(word: str, meanings: list[str], remedy: str) -> str:
     return meanings[0]
 
 
+def word_for(core: Core, job: Label) -> str:
+    """Return what advice calls a job: its name, unless a task or a newer job has it."""
+    is_clear = core.queue.last_under(job.name) == job and not core.queue.find(job.name)
+    return job.name if is_clear or job not in core.queue.labels else job
+
+
 def rest_of_job(core: Core, record: Record, verb: str) -> str:
     """Say that a verb has left out the other open tasks of a job, or return ""."""
     keys = core.queue.labels.get(record.label, ()) if record.label else ()
@@ -133,7 +140,7 @@ def rest_of_job(core: Core, record: Record, verb: str) -> str:
         return ""
     return (
         f"that was only {title(record)}; its job goes on with {counted(count)}. "
-        f"For the whole job: leoronic_{verb} {record.label.name}"
+        f"For the whole job: leoronic_{verb} {word_for(core, record.label)}"
     )
 
 

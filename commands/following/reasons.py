@@ -451,7 +451,7 @@ def left_out(core: Core, record: Record) -> list[Worker]:
 
 def release_advice(core: Core, record: Record) -> str:
     """Say how other machines could take a task with their own programs, or ""."""
-    name = job_word(record)
+    name = lookup.word_for(core, record.label) or record.shown
     advice = f"use the other machines' own programs with: leoronic_release {name}"
     return advice if left_out(core, record) else ""
 

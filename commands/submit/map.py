@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 from itertools import islice
-from typing import Iterator, Sequence
+from typing import Container, Iterable, Iterator, Sequence
 
 from cluster.scheduling.jobs.halting import is_halted
 from commands.adding.enqueue import add_to_queue
@@ -40,6 +40,8 @@ from commands.tasks.redelivery import prepare_to_continue
 from node.receipts.skipping import RowVerdict
 from records.needs import Needs
 from records.record import UNFINISHED, Label, NewTask, Record, State
+
+IDS_SHOWN = 3  # in advice; beyond that, it names their jobs
 
 
 @lists_options("map", besides="run")
@@ -81,6 +83,7 @@ async def map_(call: Call) -> int:
         continuation, label = await _choose_job(
             call, options, prepared.values, continuation, prefix
         )
+        _warn_of_outdated(call, continuation.outdated, label)
         del earlier, sweep, prepared
         if built.tasks:
             await announce(call, built)
@@ -193,16 +196,16 @@ async def _choose_job(
     """
     resumes = _resumes(options)
     for job in map(Label, continuation.stale):
+        word = job if options.name else job.name  # The new job takes a given name.
         call.err(
             f"the interrupted job {job.name} has ended, so this is a new one. "
-            f"For the earlier output, see: leoronic_get_output {job.name}"
+            f"For the earlier output, see: leoronic_get_output {word}"
         )
     uncollected.set_collected(call, continuation.stale, True)
     findings = continuation.judgement.findings
     asking_receipts.tell_damage(call, continuation.judgement)
     remedy = "repeat it after its end, without --resume"
     asking_receipts.tell_conversions(call, findings, remedy)
-    _warn_of_outdated(call, continuation.outdated)
     is_known = any(each.verdict is not RowVerdict.UNKNOWN for each in findings)
     if continuation.reused or (resumes and continuation.replaced):
         label = continuation.earlier[0].label
@@ -253,7 +256,8 @@ async def _run_job(
             whole = built.rest.totals if built.rest and is_portion else built.reply
             in_place = whole.copies.in_place_bytes or "--pipepart" in options
             was_in_place = reused and earlier[0].needs.reads_in_place
-            _say_on_interrupt(call, name, bool(in_place or was_in_place))
+            others = _jobs_with(call, jobs - {label}, call.core.queue.records.live)
+            _say_on_interrupt(call, label, bool(in_place or was_in_place), others)
         if built.rest is None and (new or not (count or "-r" in options)):
             added = lookup.listing(
                 call, await add_to_queue(call, new, not waits, is_followed=waits)
@@ -292,19 +296,23 @@ async def resume_map(
 ) -> int:
     """Continue waiting for a map after this node has restarted for an update."""
     call.tags_lines = is_tagged
-    _say_on_interrupt(call, name, records[0].needs.data.is_large)
     label = records[0].label
+    _say_on_interrupt(call, label, records[0].needs.data.is_large)
     keys = list(call.core.queue.labels.get(label, ()))
     return await _finish_map(call, records, [name, label], count, keys, is_resumed=True)
 
 
-def _say_on_interrupt(call: Call, name: str, reads_in_place: bool) -> None:
+def _say_on_interrupt(
+    call: Call, label: str, reads_in_place: bool, others: str = ""
+) -> None:
+    name = Label(label).name
+    words = f"{lookup.word_for(call.core, Label(label))} {others}".rstrip()
     warning = (
         ", so leave their input files alone until they end" if reads_in_place else ""
     )
     call.on_interrupt(
         f"the tasks of {name} continue{warning}. Repeat the command to attach to them, "
-        f"or stop them with: leoronic_del_task {name}"
+        f"or stop them with: leoronic_del_task {words}"
     )
 
 
@@ -323,13 +331,12 @@ async def _finish_map(
     an update.
     """
     job = Label(labels[0])
-    name = job.name
     summary = Summary(
         call, call.bookmark.start.jobs if is_resumed else [job], is_map=True
     )
     if is_resumed:
         await summary.catch_up(records)
-    facts = {"name": name, "count": count, "is_tagged": call.tags_lines}
+    facts = {"name": job.name, "count": count, "is_tagged": call.tags_lines}
     call.bookmark.ends_as("map", lambda: facts)
     problems = await wait.attend(call, records, BOTH, summary=summary)
     await ended_tasks(call.control).flush(call.cwd)
@@ -344,9 +351,17 @@ async def _finish_map(
         again = f"To try {'it' if failed == 1 else 'them'} again"
         if State.DELETED in problems.states() and any(map(is_halted, problems)):
             again += " and run the rest"
-        call.err(f"{failed} of {counted(count)} failed. {again}: leoronic_retry {name}")
+        word = _jobs_with(call, labels, set(problems.keys)) or job.name
+        call.err(f"{failed} of {counted(count)} failed. {again}: leoronic_retry {word}")
     await summary.report(problems)
     return code
+
+
+def _jobs_with(call: Call, labels: Iterable[str], keys: Container[str]) -> str:
+    """Return the words for the jobs that have some tasks. A map may attach to several."""
+    members = call.core.queue.labels
+    jobs = {x for x in labels if any(key in keys for key in members.get(x, ()))}
+    return " ".join(lookup.word_for(call.core, Label(job)) for job in sorted(jobs))
 
 
 def _name_groups(call: Call, problems: TaskList, count: int) -> None:
@@ -381,14 +396,18 @@ def _in_order(
     return records
 
 
-def _warn_of_outdated(call: Call, records: Sequence[Record]) -> None:
+def _warn_of_outdated(call: Call, records: Sequence[Record], label: str) -> None:
     if records:
-        ids = " ".join(record.shown for record in records[:3])
-        target = records[0].label.name if len(records) > 3 else ids
+        aim, words = "To stop that", [record.shown for record in records]
+        if len(words) > IDS_SHOWN:
+            jobs = sorted({record.label for record in records})
+            words = [lookup.word_for(call.core, job) for job in jobs]
+            if label in jobs:
+                aim = "To stop both maps, before you repeat this one"
         tasks = counted(len(records), "unfinished task")
         call.err(
             f"an earlier map of this command has {tasks} with other inputs or options. "
-            f"To stop that: leoronic_del_task {target}"
+            f"{aim}: leoronic_del_task {' '.join(words)}"
         )
 
 

@@ -125,7 +125,7 @@ async def del_task(call: Call) -> int:
         for found in await matches(call, words, problems):
             keys += found.records.keys
             if not any(_is_pending(call, key) for key in found.records.keys):
-                problems.append(_already_finished(found))
+                problems.append(_already_finished(call, found))
             if not found.job and len(words) == 1:
                 single = found.records[0]
     deletion = _Deletion(call)
@@ -173,11 +173,11 @@ def _describe(call: Call, records: list[Record]) -> str:
     return f"{counted(len(records))}, {running} of them running, of {whose}"
 
 
-def _already_finished(found: Match) -> str:
+def _already_finished(call: Call, found: Match) -> str:
     record = found.records[0]
     if found.job:
-        word = record.label.name
-        what = f"the job {word} has already finished"
+        word = lookup.word_for(call.core, record.label)
+        what = f"the job {record.label.name} has already finished"
     else:
         word = record.shown
         what = f"{title(record)} is already {record.state.value}"

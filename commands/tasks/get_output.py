@@ -64,7 +64,7 @@ async def get_output(call: Call) -> int:
         await call.checkpoint()
     if only_errors and "stderr" not in options:
         what = f"{counted(only_errors)} wrote only to standard error"
-        call.err(f"{what}. See: leoronic_get_output --stderr {_name_of(records)}")
+        call.err(f"{what}. See: leoronic_get_output --stderr {_name_of(call, records)}")
     if "stderr" in options and code == 0 and call.width:
         await _explain_silence(call, records)
     if is_whole and code == 0 and "stderr" not in options:
@@ -86,7 +86,7 @@ async def _errors_of(call: Call, records: TaskList) -> Streams:
         return printing.STDOUT
     if merged and call.caller.is_terminal(2):
         what = f"2>&1 has merged the errors of {counted(merged)} with the output"
-        call.err(f"{what}. See: leoronic_get_output {_name_of(records)}")
+        call.err(f"{what}. See: leoronic_get_output {_name_of(call, records)}")
     return printing.STDERR_AS_DATA
 
 
@@ -103,11 +103,12 @@ async def _explain_silence(call: Call, records: TaskList) -> None:
         if record.needs.merges_output or not is_silent:
             return
         await call.checkpoint()
-    call.err(f"{_name_of(records)} wrote nothing to standard error")
+    call.err(f"{_name_of(call, records)} wrote nothing to standard error")
 
 
-def _name_of(records: TaskList) -> str:
-    return records[0].label.name if len(records) > 1 else records[0].shown
+def _name_of(call: Call, records: TaskList) -> str:
+    first = records[0]
+    return lookup.word_for(call.core, first.label) if len(records) > 1 else first.shown
 
 
 async def _print_to_the_end(call: Call, records: TaskList, streams: Streams) -> int:

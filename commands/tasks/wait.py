@@ -12,7 +12,7 @@ from commands.following import (
     reasons,
     uncollected,
 )
-from commands.following.awaited_disks import DiskWait, job_word
+from commands.following.awaited_disks import DiskWait
 from commands.following.collisions import Collisions
 from commands.following.gaps import Gaps
 from commands.following.lookup import is_awaited, title
@@ -388,7 +388,7 @@ class Notes:
             problems.append(
                 f"the output is wrong: it includes a part from a run of {title(record)}"
                 " that did not count. For the right one, see: leoronic_get_output "
-                + job_word(record)
+                + (lookup.word_for(self._call.core, record.label) or record.shown)
             )
         return problems
 
