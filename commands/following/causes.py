@@ -26,8 +26,9 @@ from commands.port.terms import SHELL_TERMS, Terms
 from commands.port.wording import counted, listed, typed_path
 from leoronic.shared.credentials import has_known_name
 from records.ended import CauseKind, classify
-from records.record import Evidence, Record, State, evidence_in
-from records.submitter import Submitter
+from records.needs import Needs
+from records.record import Record, State, evidence_in
+from records.submitter import IF_ASKED, KEEP, MINE, USUAL, Submitter
 from records.ways import Way, asks_for_nodes_programs, way_of
 
 if TYPE_CHECKING:
@@ -36,7 +37,6 @@ if TYPE_CHECKING:
 
 CAUSES_SHOWN = 10  # then the rest are only counted
 MACHINES_SHOWN = 4
-SIDE_BY_SIDE_ADVICE = "Its tasks take turns; to run them side by side, add: --direct"
 _VARYING = re.compile(r"\d+|\b[0-9a-f]{8,}\b")  # numbers, pids and workspaces' names
 # A record has only this text. A path in the task's directory is relative.
 _WITHHELD = re.compile(r"it reads (.*), which is private", re.DOTALL)
@@ -130,7 +130,7 @@ def next_step(core: Core, group: Sequence[Record]) -> str:
     submitter = record.needs.submitter
     if record.state is not State.FAILED or submitter is None:
         return ""
-    advice = _advice_for_void(evidence_in(detail), submitter, "connected" in detail)
+    advice = _advice_for_void(record, submitter)
     if advice:
         return advice
     if _has_no_machine(record):
@@ -177,13 +177,32 @@ def _advice_without_machine(core: Core, record: Record) -> str:
     return "Install what is missing, or allow more machines"
 
 
-def _advice_for_void(
-    evidence: Evidence, submitter: Submitter, has_connected: bool
-) -> str:
+def adding_direct(needs: Needs) -> str:
+    """Advise --direct, without the options of a task that rule it out."""
+    submitter = needs.submitter or Submitter()
+    is_given = {
+        "--results" if needs.results else "--no-results": needs.results != "*",
+        "--no-remove": submitter.removals == KEEP,
+        "--no-send": submitter.removals == IF_ASKED,
+        "--race": needs.race,
+        "--programs": submitter.programs not in (USUAL, MINE),
+    }
+    others = " and ".join(filter(is_given.get, is_given))
+    return (others and f"leave out {others}, and ") + "add: --direct"
+
+
+def side_by_side_advice(needs: Needs) -> str:
+    """Return the sentence for a map whose tasks run directly, one after another."""
+    return f"Its tasks take turns; to run them side by side, {adding_direct(needs)}"
+
+
+def _advice_for_void(record: Record, submitter: Submitter) -> str:
+    evidence = reasons.evidence(record)
     if not evidence.void:
         return ""
-    if has_connected:
-        again = "Check what it has sent. To run it on this machine, add: --direct"
+    if "connected" in reasons.detail(record):
+        again = "Check what it has sent. To run it on this machine, "
+        again += adding_direct(record.needs)
         return again + _advice_to_send(evidence.void, SHELL_TERMS)
     if classify(evidence.void) is CauseKind.TOO_OLD:
         return f"Use a newer machine, or {reasons.FOR_OLD_PROCESSORS}"
@@ -211,12 +230,14 @@ def _has_no_machine(record: Record) -> bool:
     return classify(record.given_up) is CauseKind.NO_MACHINE
 
 
-def _moved(blame: str, finding: Finding, home: str, terms: Terms, is_map: bool) -> str:
+def _moved(blame: str, finding: Finding, record: Record, terms: Terms) -> str:
+    home = record.adder
     if blame in (INDIRECT, COPY_AT_HOME):
         text = f"the job ran directly on {home}: {finding.void}"
-        remedy = _remedy_for_move(finding.void, terms) or SIDE_BY_SIDE_ADVICE
+        remedy = _remedy_for_move(finding.void, terms)
+        remedy = remedy or side_by_side_advice(record.needs)
         is_shared = finding.void.startswith("several ")  # They have to take turns.
-        return f"{text}. {remedy}" if is_map and not is_shared else text
+        return f"{text}. {remedy}" if record.value and not is_shared else text
     if blame == ANY_VIEW:
         return f"the job ran on copies of your files: {finding.void}"
     if classify(finding.void) is CauseKind.TOO_OLD:
@@ -273,6 +294,6 @@ class Avoidances:
         if finding.lack:
             return f"{finding.node} lacks {finding.lack}, so it got no more of the job"
         if finding.void:
-            return _moved(blame, finding, home, self._call.terms, bool(record.value))
+            return _moved(blame, finding, record, self._call.terms)
         text = f"tasks that failed on {finding.node} succeeded on {home}"
         return f"{text}, so it got no more of the job: {finding.cause}"

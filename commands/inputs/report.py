@@ -115,11 +115,11 @@ def copy_note(copies: CopyPlan) -> str:
     return ". Another ".join(clauses)
 
 
-def outside_warning(directories: Sequence[str]) -> str:
+def outside_warning(directories: Sequence[str], remedy: str) -> str:
     """Return a line about folders that every machine has for itself, such as /tmp."""
     return (
         f"anything written to {listed(directories, NAMES_SHOWN)} stays on the machine "
-        "that runs the task. Write into this directory, or add: --direct"
+        f"that runs the task. Write into this directory, or {remedy}"
     )
 
 

@@ -67,7 +67,7 @@ async def store(call: Call, ghost: str) -> Stdin:
         if size > BYTES_MAX:
             raise UsageError(
                 f"standard input is longer than {amount(BYTES_MAX)}, the limit. "
-                "Name a file in the command instead, or add -n to send none"
+                "Name a file in the command instead. To send none, give -n and not -i"
             )
         if size < SHORT_BYTES:
             start.extend(piece)

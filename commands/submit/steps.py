@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from commands.adding.options import Options
 from commands.following import reasons
-from commands.following.causes import SIDE_BY_SIDE_ADVICE
+from commands.following.causes import adding_direct, side_by_side_advice
 from commands.following.held_machines import left_out_message
 from commands.inputs import report
 from commands.port.call import Call
@@ -65,9 +65,8 @@ async def announce(call: Call, built: BuiltTasks) -> None:
         return
     home = machine_check.home_unless_alone(call.core, needs)
     if submitter.direct and built.tasks[1:]:
-        call.err(
-            f"the job runs directly, since {submitter.home_only}. {SIDE_BY_SIDE_ADVICE}"
-        )
+        advice = side_by_side_advice(needs)
+        call.err(f"the job runs directly, since {submitter.home_only}. {advice}")
     elif submitter.home_only and home and not submitter.lacks_neighbours:
         call.err(f"only this machine runs the job, since {submitter.home_only}")
     staying = [path for path in built.reply.outside if is_nodes(path)]
@@ -77,7 +76,7 @@ async def announce(call: Call, built: BuiltTasks) -> None:
         and not (submitter.home_only or asks_for_nodes_programs(needs, submitter))
     ):
         if set(machine_check.ways_of(call.core, needs)) - {home}:
-            call.err(report.outside_warning(staying))
+            call.err(report.outside_warning(staying, adding_direct(needs)))
 
 
 def announce_left_out(call: Call, built: BuiltTasks, job: str) -> None:

@@ -27,10 +27,16 @@ from commands.port.call import ANY_NUMBER, Call
 from commands.port.errors import TIMED_OUT, Refused, WrongOutput, parse_seconds
 from commands.port.wording import counted
 from commands.tasks import output_files
-from node.contents.delivery_notes import LISTED_MAX, split_outside, split_report
+from node.contents.delivery_notes import (
+    LISTED_MAX,
+    UNLESS_MIRRORED,
+    split_outside,
+    split_report,
+)
 from node.futures import NEVER
 from records.compat import NamedTuple
 from records.record import HOME, NO_CONTENT, Record, State
+from records.submitter import KEEP
 
 # While many tasks remain, their output is collected for this long and sent as one
 # block, because each block can cost the caller's shell a fork.
@@ -432,7 +438,10 @@ class Notes:
             self._call.err(f"the error above is from {name}")
         if _errors_of(record):
             self._errors.add(_errors_of(record))
-        notes, removal = split_report(self._call.terms.of_stored(record.brought))
+        report, submitter = record.brought, record.needs.submitter
+        if submitter and submitter.removals == KEEP:  # That rules out --mirror.
+            report = report.replace(UNLESS_MIRRORED, "")
+        notes, removal = split_report(self._call.terms.of_stored(report))
         notes, paths, more = split_outside(notes)
         paths = [path for path in paths if path not in self._outside]
         self._outside = [*self._outside, *paths][:LISTED_MAX]

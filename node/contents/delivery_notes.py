@@ -16,6 +16,7 @@ LEFT_RUNNING = (
     "background processes were stopped, so their results may be incomplete. "
     + TO_WAIT_FOR_THEM
 )
+UNLESS_MIRRORED = ", unless you add --mirror"  # ends the note about removals
 SEPARATOR = "; "
 LISTED_MAX = 3  # names in one note
 PATH_CHARS = 120
@@ -50,8 +51,7 @@ def make_report(notes: Sequence[str], not_removed: Sequence[str]) -> str:
     parts = [join_notes(notes)] if notes else []
     if not_removed:
         rule = "Files that tasks remove stay here with these options"
-        rule += ", unless you add --mirror"
-        parts.append(f"{REMOVAL}{listed(not_removed)}. {rule}")
+        parts.append(f"{REMOVAL}{listed(not_removed)}. {rule}{UNLESS_MIRRORED}")
     return SEPARATOR.join(parts) or DELIVERED
 
 
