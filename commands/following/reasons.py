@@ -321,7 +321,7 @@ def delivering_verb(record: Record) -> str:
 
 def delivery_advice(record: Record) -> str:
     """Say how to get the results of a task whose delivery has failed."""
-    fetch = f"leoronic_get {record.shown} [DEST]"
+    fetch = f"leoronic_get {record.shown}"
     if record.awaits_disk:
         return advice_for(record, record.delivery_error)
     if collisions_in(record.delivery_error):

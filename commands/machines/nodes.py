@@ -283,9 +283,8 @@ def find_node(core: Core, word: str) -> str:
     if not reachable:
         raise Refused(f"{quoted(word)} can't be reached. See: leoronic_nodes")
     if len(reachable) > 1:
-        raise Refused(
-            f"{len(reachable)} nodes are called {quoted(word)}. Type the address"
-        )
+        names = " or ".join(sorted(map(core.members.shown_name, reachable)))
+        raise Refused(f"{len(reachable)} nodes are called {quoted(word)}. Type {names}")
     return reachable[0]
 
 

@@ -13,9 +13,11 @@ from commands.following.awaited_disks import DiskAwaited, cancel_run
 from commands.following.printing import BOTH
 from commands.following.progress import own_writer
 from commands.following.task_list import TaskList
+from commands.machines.nodes import nodes_called
 from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import NoSuchProgram, Refused, UsageError
+from commands.port.wording import typed
 from commands.submit.everywhere import run_everywhere
 from commands.submit.notifying import Notification
 from commands.submit.steps import build_single
@@ -101,8 +103,16 @@ def _refuse_prompt(call: Call, options: Options) -> None:
     ):
         raise UsageError(
             f"a task has no terminal, so {program} would end at once. Give it a "
-            f"script, or log in with: ssh {options.get('--on', 'MACHINE')}"
+            f"script, or log in with: ssh {_host_of(call, options.get('--on'))}"
         )
+
+
+def _host_of(call: Call, word: str) -> str:
+    """Return what ssh calls a node. It knows neither tags nor name@address."""
+    for node_id in nodes_called(call.core, word)[:1]:
+        facts = call.core.members.facts_of(node_id)
+        return typed(word if word == facts["name"] else facts["address"])
+    return "MACHINE"
 
 
 async def finish_run(call: Call, records: TaskList) -> int:

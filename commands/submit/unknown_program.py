@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shlex
 from contextlib import suppress
 from typing import Iterable, Sequence
 
@@ -11,7 +10,9 @@ from commands.port import remote_work
 from commands.port.call import Call
 from commands.port.errors import CommandError, NoSuchProgram
 from commands.port.remote_work import Json, WorkSite
-from commands.port.wording import listed, quoted
+from commands.port.wording import listed, quoted, typed, typed_path
+
+EXECUTABLE = "executable"
 
 
 async def refuse_functions(call: Call, absent: Iterable[str]) -> None:
@@ -43,15 +44,17 @@ async def refusal(
 async def _advice(call: Call, name: str) -> str:
     path = os.path.join(call.cwd, name)
     with suppress(CommandError):  # The caller's ghost has left.
-        if "/" not in name and await remote_work.run_on(
+        kind = "/" not in name and await remote_work.run_on(
             call, call.ghost, is_file, path
-        ):
-            word = shlex.quote(name)
+        )
+        if kind == EXECUTABLE:
+            return f"For this directory's program, write: {typed('./' + name)}"
+        if kind:
             program = "python3" if name.endswith(".py") else "bash"
-            return f"For this directory's script, write ./{word}, or: {program} {word}"
+            return f"For this directory's script, write: {program} {typed_path(name)}"
     return "Check the spelling, or install it"
 
 
 def is_file(site: WorkSite, path: Json) -> Json:
-    """A remote function: return whether a path is a file."""
-    return os.path.isfile(path)
+    """A remote function: return whether a path is a file, or even EXECUTABLE."""
+    return os.path.isfile(path) and (EXECUTABLE if os.access(path, os.X_OK) else True)

@@ -136,7 +136,9 @@ def _problem(core: Core, key: str, is_named: bool, is_forced: bool) -> str:
     if is_over and core.scheduler.may_forget(key):
         return ""
     record = records[key]
-    if record.state in UNFINISHED or record.living():
+    if record.state not in UNFINISHED and record.living():
+        return f"{title(record)} has not finished stopping. Try again in a moment"
+    if record.state in UNFINISHED:
         advice = f"To stop it, type: leoronic_del_task {record.shown}"
         return f"{title(record)} has not finished. {advice}"
     objection = _objection(core, record, is_named, is_forced)
@@ -149,7 +151,7 @@ def _objection(core: Core, record: Record, is_named: bool, is_forced: bool) -> s
     if record.awaits_disk and not is_forced:
         return f"its results wait for a disk. Bring that back, or {discard}"
     if record.delivery_error and not is_forced:
-        fetch = f"Fetch them with: leoronic_get {record.shown} [DEST]"
+        fetch = f"Fetch them with: leoronic_get {record.shown}"
         return f"its results were not delivered. {fetch}, or {discard}"
     if record.is_away and not (is_named or is_forced):
         return f"its results are still on their way. Wait, or {discard}"

@@ -21,6 +21,7 @@ from commands.port.call import Call
 from commands.port.wording import counted, listed
 from node.links.services import Service
 from node.view.abilities import IS_OFF
+from node.wire import LinkEnd
 from records.compat import NamedTuple
 from records.node_properties import is_managed
 from records.units import format_duration
@@ -205,8 +206,7 @@ def _unreachable(address: str, outcome: str, node: NodeReport | None = None) -> 
     """Advise commands to type here: that machine may have no leoronic on its PATH."""
     host = shlex.quote(login_of(node) if node else address)
     if outcome == "wrong_cookie":
-        copy = f"scp .leoronic_cookie {host}:leoronic/"
-        return Problem("it has a different cookie", copy)
+        return Problem("it has a different cookie", LinkEnd.WRONG_COOKIE.value.remedy)
     ping = f"is it switched on? ping -c 3 {address}"
     if node and not is_managed(node.get("tags", ())):
         return Problem("it does not answer", ping)
@@ -301,7 +301,7 @@ def _check_worker(node: NodeReport, nodes: list[NodeReport]) -> Iterator[Problem
     if node.get("stuck"):
         look = f"on {name}: df -h; df -i; sudo dmesg | tail"
         if runs_from_image(node):
-            look = "leoronic_clean; if that does not help, restart the PC to empty it"
+            look = "leoronic_clean\nIf that does not help, restart the PC to empty it."
         yield Problem(f"it takes no task: {node['stuck']}", look)
     for problem, remedy in node.get("problems", ()):
         yield Problem(problem, remedy)
