@@ -126,7 +126,6 @@ def describe(core: Core, group: list[Record], count: int = 1) -> str:
 def next_step(core: Core, group: Sequence[Record]) -> str:
     """Return what would help tasks that failed alike, unless their error says so."""
     record = group[0]
-    detail = reasons.detail(record)
     submitter = record.needs.submitter
     if record.state is not State.FAILED or submitter is None:
         return ""

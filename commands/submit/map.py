@@ -209,7 +209,8 @@ async def _choose_job(
     is_known = any(each.verdict is not RowVerdict.UNKNOWN for each in findings)
     if continuation.reused or (resumes and continuation.replaced):
         label = continuation.earlier[0].label
-        _explain_continuation(call, label.name, continuation, options)
+        name = lookup.word_for(call.core, label)
+        _explain_continuation(call, name, continuation, options)
         await earlier_jobs.warn_of_regrouping(call, continuation.earlier, sweep)
         return continuation, str(label)
     if is_known and resumes:
@@ -266,7 +267,8 @@ async def _run_job(
         if count:
             call.line(name)
         if count and call.tags_lines:
-            call.err(f"for the tagged output, see: leoronic_get_output --tag {name}")
+            word = lookup.word_for(call.core, added[0].label if added else Label(label))
+            call.err(f"for the tagged output, see: leoronic_get_output --tag {word}")
         return 1 if continuation.is_refused else 0
     # Earlier successes are silent when resuming. Attaching prints the whole output.
     records = _in_order(call, continuation, added, _resumes(options))
@@ -358,7 +360,7 @@ async def _finish_map(
 
 
 def _jobs_with(call: Call, labels: Iterable[str], keys: Container[str]) -> str:
-    """Return the words for the jobs that have some tasks. A map may attach to several."""
+    """Name the jobs that have some tasks, since a map may attach to several."""
     members = call.core.queue.labels
     jobs = {x for x in labels if any(key in keys for key in members.get(x, ()))}
     return " ".join(lookup.word_for(call.core, Label(job)) for job in sorted(jobs))
