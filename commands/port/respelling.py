@@ -80,7 +80,7 @@ class Respeller:
         parts = re.split(r"(\n|\x1b\[[0-9;]*[A-Za-z])", text)
         for index, line in enumerate(parts):
             names = self._find(line, self.stdout is Stdout.REMEDIES)
-            start = len(OBSTACLE) if width and line.startswith(OBSTACLE) else 0
+            start = len(OBSTACLE) if line.startswith(OBSTACLE) else 0
             end = names[0].start() if names else len(line)
             if GAP in line[start:end].strip():  # a table
                 continue
