@@ -64,6 +64,7 @@ class Progress:
         self._log_at = core.now + LOG_S
         self._counts = self._logged_counts = ""
         self._has_explained = False
+        self._is_undecided = False  # The scheduler had yet to find what tasks wait for.
         self._held = HeldMachines(core)
         self._warning, self._warning_until = "", 0.0
         self._departure: Departure | None = None
@@ -75,7 +76,7 @@ class Progress:
         is_stale = self._seen_version != (core.queue.version, core.members.version)
         # The advice also depends on copies, which arrive without a change of either.
         is_stale |= self._departure is not None and len(core.scheduler.workers) > 1
-        update_at = self._update_at if is_stale else NEVER
+        update_at = self._update_at if is_stale or self._is_undecided else NEVER
         has_news = self._is_logged and self._counts != self._logged_counts
         return min(update_at, self._log_at if has_news else NEVER)
 
@@ -111,6 +112,7 @@ class Progress:
             call.err(message)
         if not coming:
             await self._check_hope(samples)
+        self._is_undecided = any(x.left for x in core.scheduler.searches.values())
 
     def _explain_standstill(self, waiting: list[Record]) -> None:
         """Say once if a task waits for a machine with its programs or size."""
