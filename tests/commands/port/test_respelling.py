@@ -1,12 +1,17 @@
 """Advice and help are spelled as the caller types commands, and data is not."""
 
+import os
+import subprocess
+
 import pytest
 
 from commands.manual.help import public_verbs
 from commands.port import usage
 from commands.port.respelling import Respeller, Stdout
+from commands.port.wording import typed
 from commands.verbs import ALIASES, NAMES
 from node import advice
+from node.terminal import printable
 from node.version import VERSION
 from tests.support.fakes.offline_comrade import OfflineComrade
 from tests.support.helpers import CHECKOUT
@@ -105,6 +110,36 @@ def test_a_terminal_gets_whole_words_and_whole_commands(spelling, command):
         assert all(len(row) <= 80 for row in rows) and last.endswith(spelled)
         assert len(last) <= 80 or last.strip() == spelled
         assert respeller.padded(line, 80)[80 * len(rows) :] == last
+
+
+@pytest.mark.parametrize(
+    "lead, command",
+    [
+        ("Unpack it first:", "gzip -dc 'a b' >'a b'.unpacked"),
+        ("pipe it through:", "tr -d '\\r'"),
+        ("write:", "set -o pipefail; ( COMMAND ) 9>&1 | cat"),
+        ("Add:", "--env A --env B"),
+        ("add", "--send ~/'a b' --send $'c\\x0a d'"),
+        ("On Debian:", "apt install openssh-client"),
+    ],
+)
+def test_pipelines_and_options_are_not_wrapped_either(lead, command):
+    for count in range(20):
+        line = f"leoronic: {'word ' * count}{lead} {command}. Then go on"
+        assert command in advice.in_message(line, "leoronic ", 50)
+
+
+@pytest.mark.parametrize("word", ["", "a b", "it's\\\n1", "\udcffa", "é\u202f*", "~"])
+def test_a_quoted_word_survives_the_escaping_of_messages(word):
+    line = "printf %s " + printable(typed(word))
+    assert subprocess.check_output(["bash", "-c", line]) == os.fsencode(word)
+
+
+def test_advice_beside_an_obstacle_is_respelled_in_a_pipe_too():
+    respeller = Respeller("leoronic ")
+    respeller.begin(NAMES, Stdout.REPORT, [])
+    line = "  not yet  a failed; run it again with: leoronic_retry a"
+    assert respeller.output(line, 0).endswith("leoronic retry a")
 
 
 def test_a_report_wraps_its_sentences_but_not_its_tables_or_commands():
