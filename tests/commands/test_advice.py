@@ -346,8 +346,35 @@ ON_ONE_NODE = {
         "ADVICE | grep -c done",
         "22",
     ),
-    "a job in place of a task": Case("leoronic get nothing", "See:", "ADVICE", "ID .*"),
+    "unknown task": Case("leoronic get nothing", "See:", "ADVICE", "ID .*"),
+    "many causes": Case(
+        "leoronic map 'exit {}' -- {1..12}", "See:", "ADVICE | grep -c exit", "12"
+    ),
+    "many problems": Case(
+        "task t true; leoronic cancel x{1..30}", "more. See:", "ADVICE", "(?s).*\nt .*"
+    ),
+    "retried failures": Case(
+        "task t false; leoronic wait; leoronic retry t; leoronic get_queue failed",
+        "retried:",
+        "ADVICE | grep -c false",
+        "2",
+    ),
+    "failures of an unfinished job": Case(
+        "for n in {1..9}; do leoronic add --name j exit $n; done\n"
+        "leoronic add --name j --on old9 true; await '[[ $(states) != *running* ]]'\n"
+        "sleep 1; leoronic why j",
+        "more failed:",
+        "ADVICE | grep -c failed",
+        "9",
+    ),
     # --- outputs and results
+    "merged errors": Case(
+        "leoronic map --name j 'echo {} >&2' -- a b >log 2>&1\n"
+        "leoronic logs --stderr j | cat",
+        "See:",
+        "ADVICE",
+        "a\nb",
+    ),
     "a new task's output": Case(
         "leoronic add_task 1 1 1 true '' '' 'echo ran'", "type:", "ADVICE", "ran"
     ),
@@ -384,8 +411,8 @@ ON_ONE_NODE = {
     ),
     **{
         name: Case(
-            'mkdir d; cd d; leoronic add --no-send "$GATE; echo new >f"; cd ..\n'
-            f"rmdir d; touch open; {line}",
+            'mkdir d; cd d; leoronic add --name j --no-send "$GATE; echo new >f"\n'
+            f"cd ..; rmdir d; touch open; {line}",
             lead,
             follow,
             printed,
@@ -405,6 +432,13 @@ ON_ONE_NODE = {
                 "Fetch them with:",
                 "ADVICE; leoronic clean && cat f",
                 "new",
+            ),
+            (
+                "the list of jobs on those results",
+                "quietly leoronic wait; leoronic jobs | cat",
+                "See:",
+                "ADVICE 2>&1",
+                "(?s).*moved or removed.*",
             ),
             (
                 "discarding those results",
@@ -432,7 +466,17 @@ ON_ONE_NODE = {
         "ADVICE; leoronic run echo ran",
         "ran",
     ),
-    "unknown node": Case("leoronic drain old9", "See:", "ADVICE", "(?s).*127.0.0.11.*"),
+    **{
+        line: Case(f"touch f; leoronic {line}", "See:", "ADVICE", "(?s).*127.0.0.11.*")
+        for line in ["drain old9", "pause old9", "add --on old9 :", "send_file f old9"]
+    },
+    "forgetting an unknown node": Case(
+        "leoronic leave --forget old9", "See:", "ADVICE", "(?s)1 node, .*"
+    ),
+    "option of another verb": Case(
+        "leoronic run --tag echo", "belongs to:", "ADVICE --tag echo -- a", "a\ta"
+    ),
+    "nothing similar": Case("leoronic harvest", "see:", "ADVICE", "(?s).*retry.*"),
     "unknown tag": Case(
         "leoronic add_tag a; leoronic del_tag b",
         "See:",
