@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from typing import TYPE_CHECKING, Sequence
 
 from cluster.scheduling.jobs.halting import is_halted
@@ -24,11 +23,12 @@ from commands.following.lookup import title
 from commands.following.task_list import TaskList
 from commands.port.call import Call
 from commands.port.terms import SHELL_TERMS, Terms
-from commands.port.wording import counted, listed
+from commands.port.wording import counted, listed, typed_path
 from leoronic.shared.credentials import has_known_name
 from records.ended import CauseKind, classify
-from records.record import Evidence, Record, State, evidence_in
-from records.submitter import Submitter
+from records.needs import Needs
+from records.record import Record, State, evidence_in
+from records.submitter import IF_ASKED, KEEP, MINE, USUAL, Submitter
 from records.ways import Way, asks_for_nodes_programs, way_of
 
 if TYPE_CHECKING:
@@ -37,7 +37,6 @@ if TYPE_CHECKING:
 
 CAUSES_SHOWN = 10  # then the rest are only counted
 MACHINES_SHOWN = 4
-SIDE_BY_SIDE_ADVICE = "Its tasks take turns; to run them side by side, add: --direct"
 _VARYING = re.compile(r"\d+|\b[0-9a-f]{8,}\b")  # numbers, pids and workspaces' names
 # A record has only this text. A path in the task's directory is relative.
 _WITHHELD = re.compile(r"it reads (.*), which is private", re.DOTALL)
@@ -127,11 +126,10 @@ def describe(core: Core, group: list[Record], count: int = 1) -> str:
 def next_step(core: Core, group: Sequence[Record]) -> str:
     """Return what would help tasks that failed alike, unless their error says so."""
     record = group[0]
-    detail = reasons.detail(record)
     submitter = record.needs.submitter
     if record.state is not State.FAILED or submitter is None:
         return ""
-    advice = _advice_for_void(evidence_in(detail), submitter, "connected" in detail)
+    advice = _advice_for_void(record, submitter)
     if advice:
         return advice
     if _has_no_machine(record):
@@ -178,13 +176,32 @@ def _advice_without_machine(core: Core, record: Record) -> str:
     return "Install what is missing, or allow more machines"
 
 
-def _advice_for_void(
-    evidence: Evidence, submitter: Submitter, has_connected: bool
-) -> str:
+def adding_direct(needs: Needs) -> str:
+    """Advise --direct, without the options of a task that rule it out."""
+    submitter = needs.submitter or Submitter()
+    is_given = {
+        "--results" if needs.results else "--no-results": needs.results != "*",
+        "--no-remove": submitter.removals == KEEP,
+        "--no-send": submitter.removals == IF_ASKED,
+        "--race": needs.race,
+        "--programs": submitter.programs not in (USUAL, MINE),
+    }
+    others = " and ".join(filter(is_given.get, is_given))
+    return (others and f"leave out {others}, and ") + "add: --direct"
+
+
+def side_by_side_advice(needs: Needs) -> str:
+    """Return the sentence for a map whose tasks run directly, one after another."""
+    return f"Its tasks take turns; to run them side by side, {adding_direct(needs)}"
+
+
+def _advice_for_void(record: Record, submitter: Submitter) -> str:
+    evidence = reasons.evidence(record)
     if not evidence.void:
         return ""
-    if has_connected:
-        again = "Check what it has sent. To run it on this machine, add: --direct"
+    if "connected" in reasons.detail(record):
+        again = "Check what it has sent. To run it on this machine, "
+        again += adding_direct(record.needs)
         return again + _advice_to_send(evidence.void, SHELL_TERMS)
     if classify(evidence.void) is CauseKind.TOO_OLD:
         return f"Use a newer machine, or {reasons.FOR_OLD_PROCESSORS}"
@@ -204,7 +221,7 @@ def sending_advice(core: Core, record: Record, terms: Terms) -> str:
 def _advice_to_send(void: str, terms: Terms) -> str:
     unsent = _UNSENT.fullmatch(void)
     if unsent:
-        return f". To send it, add: {terms.send} {_as_word(unsent[1])}"
+        return f". To send it, add: {terms.send} {typed_path(unsent[1])}"
     return f". {_remedy_for_move(void, terms)}" if _WITHHELD.fullmatch(void) else ""
 
 
@@ -212,12 +229,14 @@ def _has_no_machine(record: Record) -> bool:
     return classify(record.given_up) is CauseKind.NO_MACHINE
 
 
-def _moved(blame: str, finding: Finding, home: str, terms: Terms, is_map: bool) -> str:
+def _moved(blame: str, finding: Finding, record: Record, terms: Terms) -> str:
+    home = record.adder
     if blame in (INDIRECT, COPY_AT_HOME):
         text = f"the job ran directly on {home}: {finding.void}"
-        remedy = _remedy_for_move(finding.void, terms) or SIDE_BY_SIDE_ADVICE
+        remedy = _remedy_for_move(finding.void, terms)
+        remedy = remedy or side_by_side_advice(record.needs)
         is_shared = finding.void.startswith("several ")  # They have to take turns.
-        return f"{text}. {remedy}" if is_map and not is_shared else text
+        return f"{text}. {remedy}" if record.value and not is_shared else text
     if blame == ANY_VIEW:
         return f"the job ran on copies of your files: {finding.void}"
     if classify(finding.void) is CauseKind.TOO_OLD:
@@ -236,14 +255,9 @@ def _remedy_for_move(void: str, terms: Terms) -> str:
         cache = re.match(r"~/\.cache/[^/]+", withheld[1])
         if cache and not has_known_name(path):  # A model has many files.
             path = cache[0]
-        return f"To let other machines read it, add: {terms.send} {_as_word(path)}"
+        return f"To let other machines read it, add: {terms.send} {typed_path(path)}"
     remedy = f"To use other machines, add: {terms.nodes_programs}"
     return remedy if "set-id" in void else ""
-
-
-def _as_word(path: str) -> str:
-    is_in_home = path.startswith("~/")
-    return "~/" + shlex.quote(path[2:]) if is_in_home else shlex.quote(path)
 
 
 class Avoidances:
@@ -279,6 +293,6 @@ class Avoidances:
         if finding.lack:
             return f"{finding.node} lacks {finding.lack}, so it got no more of the job"
         if finding.void:
-            return _moved(blame, finding, home, self._call.terms, bool(record.value))
+            return _moved(blame, finding, record, self._call.terms)
         text = f"tasks that failed on {finding.node} succeeded on {home}"
         return f"{text}, so it got no more of the job: {finding.cause}"

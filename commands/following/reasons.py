@@ -338,7 +338,7 @@ def delivering_verb(record: Record) -> str:
 
 def delivery_advice(record: Record) -> str:
     """Say how to get the results of a task whose delivery has failed."""
-    fetch = f"leoronic_get {record.shown} [DEST]"
+    fetch = f"leoronic_get {record.shown}"
     if record.awaits_disk:
         return advice_for(record, record.delivery_error)
     if collisions_in(record.delivery_error):
@@ -468,7 +468,7 @@ def left_out(core: Core, record: Record) -> list[Worker]:
 
 def release_advice(core: Core, record: Record) -> str:
     """Say how other machines could take a task with their own programs, or ""."""
-    name = job_word(record)
+    name = lookup.word_for(core, record.label) or record.shown
     advice = f"use the other machines' own programs with: leoronic_release {name}"
     return advice if left_out(core, record) else ""
 
