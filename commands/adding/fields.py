@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from functools import lru_cache
 from getopt import GetoptError
 from typing import Sequence
@@ -13,6 +12,7 @@ import conditions
 from commands.adding import option_parser
 from commands.adding.option_parser import BY_FIELD, Given, with_options
 from commands.port.errors import UsageError, invalid_argument, parse_argument
+from commands.port.wording import typed
 from node import text
 from node.patterns import time_limit
 from records.keys import is_name
@@ -29,6 +29,7 @@ from records.needs import (
 )
 from records.record import NewTask
 
+QUOTED_MAX = 500  # characters of a command in advice; a long message would be cut
 TASKS_MAX = 1_000_000  # in one call
 LINES_PER_TASK_MAX = 3  # on average, with blank lines and comments
 
@@ -62,7 +63,11 @@ def split_task(verb: str, words: Sequence[str]) -> tuple[Given, Sequence[str]]:
         raise UsageError(
             f'{problem}. Write "" for an empty one, and COMMANDS in quotes'
         )
-    command = " ".join(map(shlex.quote, fields))
+    limits = (
+        f"{o.spelling} {typed(word)} " for o, word in options if "add" in o.takers
+    )
+    command = " ".join(map(typed, fields))
+    command = "".join(limits) + (command if len(command) <= QUOTED_MAX else "'COMMAND'")
     raise UsageError(f"{problem}. Type: leoronic_add {command}")
 
 

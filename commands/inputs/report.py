@@ -75,7 +75,9 @@ class Totals:
             avoidable_bytes=self.copies.avoidable_bytes + reply.copies.avoidable_bytes,
         )
 
-    def summary(self, stdin_bytes: int = 0, verb: str = "sends") -> str:
+    def summary(
+        self, stdin_bytes: int = 0, verb: str = "sends", advises: bool = True
+    ) -> str:
         """Return one line about what is sent and left out; '' if there is neither."""
         more = self._name_count - len(self._first_names)
         items = [", ".join(self._first_names)] if self._first_names else []
@@ -90,15 +92,17 @@ class Totals:
             clauses.append(f"{verb} {', '.join(items)} ({size})")
         if self.left_out:
             left_out = sorted(self.left_out, key=lambda each: not each.is_named)
-            clauses.append("left out " + ", ".join(_by_reason(left_out)))
+            clauses.append("left out " + ", ".join(_by_reason(left_out, advises)))
         return "; ".join(clauses)
 
 
-def summary(reply: ChosenInputs, stdin_bytes: int = 0, verb: str = "sends") -> str:
+def summary(
+    reply: ChosenInputs, stdin_bytes: int = 0, verb: str = "sends", advises: bool = True
+) -> str:
     """Return `Totals.summary` for a call that has one portion."""
     totals = Totals()
     totals.add(reply)
-    return totals.summary(stdin_bytes, verb)
+    return totals.summary(stdin_bytes, verb, advises)
 
 
 def copy_note(copies: CopyPlan) -> str:
@@ -123,7 +127,7 @@ def outside_warning(directories: Sequence[str], remedy: str) -> str:
     )
 
 
-def _by_reason(left_out: Sequence[Omission]) -> Iterator[str]:
+def _by_reason(left_out: Sequence[Omission], advises: bool) -> Iterator[str]:
     groups: dict[Reason, list[Omission]] = {}
     for omission in left_out:
         groups.setdefault(omission.reason, []).append(omission)
@@ -131,7 +135,7 @@ def _by_reason(left_out: Sequence[Omission]) -> Iterator[str]:
         paths = [omission.path for omission in group]
         named = (each.path for each in group[:NAMES_SHOWN] if each.is_named)
         options = "".join(f" --send {typed_path(path)}" for path in named)
-        advice = "; add" + options if options and reason.can_be_sent else ""
+        advice = "; add" + options if advises and options and reason.can_be_sent else ""
         yield f"{listed(paths, NAMES_SHOWN)} ({reason.value}{advice})"
 
 

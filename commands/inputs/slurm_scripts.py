@@ -10,7 +10,6 @@ from commands.port.wording import quoted, typed, typed_path
 
 DIRECTIVES_MAX = 10
 _DIRECTIVE = re.compile(r"(?m)^#SBATCH[ \t]+(--[\w-]+|-\w)[= \t]*(\S*)")
-_RANGE = re.compile(r"(\d+)-(\d+)(?::(\d+))?")
 # Spellings that the table has under another name, since ours take them.
 _SYNONYMS = {"-c": "--cpus-per-task", "-d": "--dependency", "--time": "-t"}
 
@@ -35,12 +34,7 @@ def _advice(name: str, value: str, path: str) -> str:
     row = find_counterpart(_SYNONYMS.get(name, name), value, Topic.SLURM)
     if row is None:
         return ""
-    numbers = _RANGE.sub(_as_braces, value.partition("%")[0]).replace(",", " ")
-    advice = row.advice_for(value).replace("{1..9}", numbers)
+    advice = row.advice_for(value)
     return "; " + re.sub(
         "'(.*)job.sh'", lambda x: typed(x[1] + typed_path(path)), advice
     )
-
-
-def _as_braces(found: re.Match[str]) -> str:
-    return "{%s}" % "..".join(filter(None, found.groups()))

@@ -6,10 +6,9 @@ with less and less room for each part, and whatever is left out is counted.
 
 from __future__ import annotations
 
-from shlex import quote
 from typing import Iterator, Sequence
 
-from commands.following import causes, reasons
+from commands.following import causes, lookup, reasons
 from commands.overview.job_explanation import (
     command_line,
     command_rows,
@@ -161,7 +160,7 @@ class _Report:
         """Yield what is left to do."""
         outcome = self._outcome
         counts = outcome.counts
-        name = quote(outcome.first.label.name)
+        name = lookup.word_for(self._call.core, outcome.first.label)
         if self.width and sum(counts.values()) > 1:
             yield f"For each task: leoronic_why --all {name}"
         steps = []

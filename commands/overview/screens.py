@@ -93,7 +93,8 @@ async def _warnings(call: Call, jobs: list[Tally], is_complete: bool) -> list[st
     lacking = [tally for tally in jobs if tally.undelivered]
     if lacking:
         count = counted(sum(tally.undelivered for tally in lacking))
-        advice = f"See: leoronic_why {Label(lacking[0].label).name}"
+        word = lookup.word_for(call.core, Label(lacking[0].label))
+        advice = f"See: leoronic_why {word}"
         lines.append(f"The results of {count} were not delivered. {advice}")
     return lines
 

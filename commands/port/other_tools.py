@@ -14,6 +14,15 @@ from typing import NamedTuple, Sequence
 
 WORDS_MAX = 100  # that are examined; only a program gives more
 _OPERATOR = re.compile(r"\|\|?|&&|<|[12&]?>>?(?:&1|\S*\{[^\s{}]*\}\S*)?|(?:\{\S*)?;")
+# Which of a user's values advice may repeat, by what they stand for.
+_WORD = r"\w[\w./-]*"
+_USABLE = {
+    "N": "[1-9][0-9]*",
+    "C": r"[ -~]|\\[t0]",
+    "T": r"[0-9.]+[smhd]?",
+    "TEXT": r"[ -\[\]-~]+",
+    "NAME": r"(?!(?:all|last)$)[A-Za-z0-9][A-Za-z0-9._-]{0,63}",
+}
 _EXPANSION = re.compile(r"\$[A-Z_]{3,}(?:/\S*)?|\$\(.+\)")
 
 
@@ -44,10 +53,15 @@ class Counterpart(NamedTuple):
     def advice_for(self, value: str = "") -> str:
         """Return the advice as plain text, with the user's value if that is simple."""
         text = self.advice.replace("`", "")
-        simple = r"[1-9][0-9]*" if self.metavar == "N" else r"\w[\w./-]*"
-        if self.metavar == "C":  # a character, or its escape
-            simple = r"[ -~]|\\[t0]"
-        if self.metavar.isupper() and re.fullmatch(simple, value):
+        if "{1..9}" in text and value:
+            numbers = re.sub("(?<=[0-9])[-:]", "..", value.partition("%")[0]).split(",")
+            words = ("{%s}" % each if ".." in each else each for each in numbers)
+            return text.replace("{1..9}", " ".join(words))
+        if self.metavar == "SIZE" and self.topic is Topic.SLURM and value.isdigit():
+            value += "M"
+        if self.metavar.isupper() and re.fullmatch(
+            _USABLE.get(self.metavar, _WORD), value
+        ):
             return re.sub(rf"(?<= ){self.metavar}\b", lambda _: quote(value), text)
         return text
 
@@ -148,10 +162,10 @@ COUNTERPARTS = (
         ("--array -a", "1-9",
          "type: `leoronic_map 'SLURM_ARRAY_TASK_ID={} bash job.sh' -- {1..9}`",
          r"[\d,:%-]*"),
-        ("--mem --mem-per-cpu --memory", "SIZE", "write `-m SIZE`, with a unit"),
+        ("--mem --mem-per-cpu --memory", "SIZE", "write `-m SIZE`"),
         ("--cpus-per-task --cpus --cores", "N", "write `-c N`"),
-        ("--tmp", "SIZE", "write `-d SIZE`, with a unit"),
-        ("--gres --gpus -G", "GPUS", "write `--needs gpu`"),
+        ("--tmp", "SIZE", "write `-d SIZE`"),
+        ("--gres --gpus -G", "GPUS", "write `--needs gpu`, or `--needs gpu=2` for two"),
         ("--exclusive", "", "write `--alone`"),
         ("--time", "H:M:S", "write `--timeout 1h30m`", r"\d+[:-].*"),
         ("-t", "T", "write `--timeout 1h30m`", r"\d.*"),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shlex
 from typing import Iterator
 
 import conditions
@@ -12,6 +11,7 @@ from commands.adding.option_help import lists_options
 from commands.port import usage as verb_help
 from commands.port.call import Call
 from commands.port.errors import UsageError
+from commands.port.wording import typed
 from commands.seven_fields.batch import Draft, DraftBatch
 
 LIST_BYTES_MAX = 128 << 20  # a million tasks of ordinary length
@@ -42,7 +42,7 @@ async def add_task(call: Call) -> None:
     task = fields.parse_task(call.args)
     await DraftBatch(call).add([Draft(1, task)])
     if task.name and len(task.command.split()) == 1 and call.caller.is_terminal(2):
-        both = shlex.quote(f"{task.command} {task.name}")
+        both = typed(f"{task.command} {task.name}")
         call.err(f"{task.name} is taken as the ID. If it is an argument, write {both}")
 
 

@@ -59,7 +59,8 @@ def first_empty(
 def _refusal(word: str, pattern: str) -> UsageError:
     return UsageError(
         f"--results {quote(word)} would drop all other files, and save no output. "
-        "For a table of the outputs, leave it out, add --name JOB, and then type: "
-        "leoronic_get_output --csv JOB. "
+        "For a file with each output, leave it out and write: "
+        "'mkdir -p out; COMMAND {} >out/{#}'. "
+        "For a table, type afterwards: leoronic_get_output --csv JOB. "
         f"If the tasks write it, use: --results {quote(pattern)}"
     )

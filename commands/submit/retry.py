@@ -10,7 +10,7 @@ from cluster.scheduling.jobs.halting import is_halted, mark_for_call
 from commands.adding import enqueue
 from commands.adding.option_help import lists_options
 from commands.following import causes, lookup
-from commands.following.awaited_disks import job_word, waiting_message
+from commands.following.awaited_disks import waiting_message
 from commands.following.lookup import values_of
 from commands.following.task_list import TaskList
 from commands.inputs import chosen_files, report, stored_successes
@@ -111,14 +111,14 @@ async def retry(call: Call) -> int:
         await call.checkpoint()
     if (repaired or held) and not tasks:
         return code
-    next_step = _next_step(tasks, records)  # Adding empties the list.
+    next_step = _next_step(call, tasks, records)  # Adding empties the list.
     await enqueue.add_and_print_ids(call, tasks)
     if call.caller.is_terminal(2) or any(record.label for record in records):
         call.err(next_step)
     if words == ["last"] and records[0].label:
         keys = call.core.queue.labels.get(records[0].label, ())
         if State.FAILED in lookup.newest_tries(call, keys).states():
-            job = records[0].label.name
+            job = lookup.word_for(call.core, records[0].label)
             call.err(f"that was one task. For its job's others: leoronic_retry {job}")
     return code
 
@@ -221,7 +221,8 @@ async def _with_disks(
     for record in records:
         absence = await disks.absence(record)
         if absence and record.needs.reads_in_place:
-            again = f"When it is back, type: leoronic_retry {job_word(record)}"
+            word = lookup.word_for(call.core, record.label) or record.shown
+            again = f"When it is back, type: leoronic_retry {word}"
             raise Refused(f"{absence}. {again}", nothing_added=True)
         if absence:
             others.setdefault(absence, record.shown)
@@ -232,10 +233,11 @@ async def _with_disks(
     return readable
 
 
-def _next_step(tasks: list[NewTask], records: list[Record]) -> str:
+def _next_step(call: Call, tasks: list[NewTask], records: list[Record]) -> str:
     if not tasks:
         return "no task has failed, so none runs again"
-    words = sorted({r.label.name or task.name for task, r in zip(tasks, records)})
+    jobs = {job: lookup.word_for(call.core, job) for job in {r.label for r in records}}
+    words = sorted({jobs[r.label] or task.name for task, r in zip(tasks, records)})
     command = " ".join(["leoronic_wait", *(words if len(words) <= WORDS_MAX else [])])
     return f"retrying {counted(len(tasks))}. To wait: {command}"
 
@@ -434,9 +436,8 @@ async def _renew(
 
 def _tell_of_files(call: Call, reply: ChosenInputs) -> None:
     if any(omission.is_named for omission in report.omissions(reply)):
-        call.err(report.summary(reply))
-    if reply.copies.in_place_bytes:
-        call.err(report.copy_note(reply.copies))
+        call.err(report.summary(reply, advises=False))  # A retry takes no --send.
+    call.err(report.copy_note(reply.copies._replace(avoidable_bytes=0)))
 
 
 def _copying(records: list[Record]) -> Copying:

@@ -247,7 +247,7 @@ async def _one_list(
         if not await _first_existing(call, values):
             raise UsageError(
                 "the list is one line, and a line is one value. To split it at blanks, "
-                "pipe it through: xargs -n1. To keep it whole, leave out -n"
+                "pipe it through: xargs -n1. To keep it whole, leave out the count"
             )
     return values, [digest]
 

@@ -79,7 +79,8 @@ async def _heads_of(call: Call, word: str) -> list[tuple[int, str, State]]:
         tasks = await lookup.select(call, word)
     except Refused as error:
         problem = str(error).replace("is no task", "is no state, job or task", 1)
-        raise UsageError(problem) from None
+        problem, is_unknown, _ = problem.partition(". See: ")
+        raise (call.usage_error if is_unknown else UsageError)(problem) from None
     return list(map(tasks.head, range(len(tasks))))
 
 

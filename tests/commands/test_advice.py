@@ -536,7 +536,7 @@ OTHER_TOOLS = r"""
 --recstart       ! m --pipepart list --block 1 @1 'wc -l' ! 2/2
 --cat            ! m @1 list 'grep -c . @2' ! 4
 --halt now,success=1 ! m -j 1 @1 -- a b; states ! a/failed deleted
---joblog         ! m true -- a; @2 | cut -d, -f2 ! state/done
+--joblog         ! m --name JOB true -- a; @2 | cut -d, -f2 ! state/done
 --resume-failed  ! m ls -- a b; touch a b; m @1 ls -- a b ! a/b
 --files          ! m @1 -- a; cat 1.out ! a
 --shuf           ! @1 <list | m echo | sort ! 1/2/3/4

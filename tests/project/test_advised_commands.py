@@ -57,6 +57,8 @@ def is_accepted(comrade, verb, option):
     if verb.startswith("--"):
         return all(re.search(f"{x}\\b", LAUNCHER) for x in (verb, option))
     entry = VERBS[ALIASES.get(verb, verb)]
+    if option == "--help":  # Every verb has it.
+        return True
     if entry.is_program:
         return option in usage.parse(entry.load()).options()
     # With one more wrong option, nothing is carried out.

@@ -60,8 +60,13 @@ REFUSED = {
     "map :::": "bash -c {}",
     "run --all": "--everywhere",
     "run --mem=2G": "-m 2G",
+    "run --mem 4000": "-m 4000M",
+    "map --delay 100ms": "sleep T;",
+    "add -J all": "--name NAME",
+    "map --pipepart f --recstart '>'": "--record-start '>'",
+    "add_task --timeout 5 sleep": "leoronic_add --timeout 5 sleep true",
     "run -n 4": "-c 4",
-    "add --array=1-9": "leoronic_map",
+    "add --array=1-5:2,9%2": "job.sh' -- {1..5..2} 9",
     "add --time 1:00:00": "--timeout",
     "run --on all": "--everywhere",
     "run --on old2,old3": "add_tag",
@@ -246,7 +251,7 @@ def test_slips_in_a_real_shell(caller):
     assert caller.sh("leoronic map echo {} >all.gz -- a") == (0, "", "")
 
     advice = re.search(
-        "write: ('.*')", caller.sh("leoronic map --results out echo -- a")[2]
+        "write: ('.*?')", caller.sh("leoronic map --results out echo -- a")[2]
     )
     caller.check(f"leoronic map {advice[1].replace('COMMAND', 'echo')} -- a b")
     assert caller.check("cat out/*") == "a\nb\n"
