@@ -19,7 +19,7 @@ import stat
 import threading
 
 from node.kernel.process_memory import READ_BYTES_MAX, read_memory
-from node.kernel.question_filter import CONNECTING, Questioner, rules_for
+from node.kernel.question_filter import CONNECTING, TRYING, Questioner, rules_for
 from node.kernel.rename_filter import ALLOW_ALL, AT_FDCWD, as_c_int, listen
 from node.kernel.write_log import WRITING
 
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from typing import Sequence
 
 STARTING = "execve", "execveat"
+IN_A_COPY = (*CONNECTING, *WRITING, "flock")
 KERNEL_MIN = [5, 5]  # An older one cannot let a held call proceed.
 PR_SET_NO_NEW_PRIVS = 38
 SET_GROUP = stat.S_ISGID | stat.S_IXGRP
@@ -87,12 +88,12 @@ class CopyQuestioner(Questioner):
         if not _may_observe():
             return
         try:
-            self._fd = listen(rules_for((*CONNECTING, *WRITING)) + ALLOW_ALL)
+            self._fd = listen(rules_for(IN_A_COPY) + ALLOW_ALL)
         except OSError as error:
             if error.errno != errno.EACCES:
                 raise
             _give_up_rights()
-            self._fd = listen(rules_for((*CONNECTING, *WRITING, *STARTING)) + ALLOW_ALL)
+            self._fd = listen(rules_for((*IN_A_COPY, *STARTING)) + ALLOW_ALL)
             self.holds_starts = True
 
     def _question(
@@ -102,7 +103,9 @@ class CopyQuestioner(Questioner):
             start, pointer = words[:2] if name == "execveat" else (AT_FDCWD, words[0])
             return self._about_program(pid, as_c_int(start), pointer)
         if os.stat(f"/proc/{pid}/mem").st_uid != os.geteuid() != 0:
-            return ("hidden",)
+            return () if name in ("bind", "flock") else ("hidden",)
+        if name == "flock" and (name, as_c_int(words[1])) != TRYING:
+            return ()
         return super()._question(name, pid, is_wide, words)
 
     def _about_program(self, pid: int, start: int, pointer: int) -> tuple[str, ...]:

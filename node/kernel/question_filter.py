@@ -5,8 +5,10 @@ A held call becomes a *question*, which node/runs/questions.py answers:
 
     tcp PID HOST PORT     it connects, or sends a datagram (udp)
     unix PID NAME         the same for a socket file, or an abstract name
+    bind PID KIND ...     it binds a socket to an address of one of these kinds
     hidden PID            it does one of these, but its memory may not be read
     lock PID PATH FILE    it calls flock, or waits for a lock; FILE is DEVICE:INODE
+    try PID PATH FILE     the same, for an exclusive flock that does not wait
     room PID              it reserves more room in its view than the disk has
     set-id PID PATH       it starts such a program; see copy_filter.py
 
@@ -62,6 +64,7 @@ if TYPE_CHECKING:
 ARCHITECTURES = tuple(CALLS)  # x86-64, i386, 64-bit ARM and 32-bit ARM
 NUMBERS = {  # in that order; 0 where a call does not exist
     "connect": (42, 362, 203, 283),
+    "bind": (49, 361, 200, 282),
     "sendto": (44, 369, 206, 290),
     "socketcall": (0, 102, 0, 0),
     "flock": (73, 143, 32, 143),
@@ -90,7 +93,7 @@ NAMES = {
     for architecture, number in zip(ARCHITECTURES, numbers)
     if number
 }
-CONNECTING = "connect", "sendto", "socketcall"
+CONNECTING = "connect", "bind", "sendto", "socketcall"
 LINKING = "link", "linkat"
 OWNING = "chown", "lchown", "fchown", "fchownat"
 IN_A_VIEW = (*CONNECTING, *LINKING, "flock", "fcntl", "fallocate", *OPENING, *CUTTING)
@@ -98,9 +101,10 @@ IN_A_VIEW = (*CONNECTING, *LINKING, "flock", "fcntl", "fallocate", *OPENING, *CU
 # tries to keep.
 USUAL_GROUPS = 2**32 - 1, os.getegid(), 65534
 IS_WIDE = 0x80000000  # in an audit number
-SOCKET_CALLS = {3: "connect", 11: "sendto"}
+SOCKET_CALLS = {2: "bind", 3: "connect", 11: "sendto"}
 # F_SETLKW and its variants. SQLite makes four calls of F_SETLK for each query.
 LOCK_COMMANDS = 7, 14, 38
+TRYING = "flock", fcntl.LOCK_EX | fcntl.LOCK_NB
 # The position of an argument, some values, and whether these are the ones to hold.
 HELD_WITH = {
     "sendto": (5, (0,), False),
@@ -271,10 +275,15 @@ class Questioner(Renamer):
         if name in ("connect", "sendto"):
             pointer, size = words[1:3] if name == "connect" else words[4:6]
             return _about_address(pid, fd, pointer, size)
+        if name == "bind":
+            is_chosen = as_c_int(words[2]) > 2  # Otherwise the kernel invents a name.
+            address = _about_address(pid, fd, words[1], words[2]) if is_chosen else ()
+            return ("bind", *address) if address else ()
         file = b"/proc/%d/fd/%d" % (pid, fd)
         status = os.stat(file)
         if name != "fallocate":
-            return "lock", os.readlink(file).hex(), f"{status.st_dev}:{status.st_ino}"
+            kind = "try" if (name, as_c_int(words[1])) == TRYING else "lock"
+            return kind, os.readlink(file).hex(), f"{status.st_dev}:{status.st_ino}"
         size = words[3] if is_wide else words[4] + (words[5] << 32)
         if status.st_dev not in self._devices:
             return ()

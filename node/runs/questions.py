@@ -14,6 +14,11 @@ caller does not answer. A task that has asked for this machine or its programs u
 servers, as if it were at home. A view or a copy hides the socket files of its
 directory, even at home, so those need a direct run.
 
+The runs of a job on one machine share its ports and abstract names, and its files that
+no view covers. A program that allows one instance would find another's socket or lock
+there, which it never does in a loop. So a run is void, for a direct one, before it uses
+such a name together with a neighbour, if one of the two binds it or tries to lock it.
+
 A task uses its own copy of a file. So it is void if the original is locked for writing
 when it first opens or locks that. It goes on while an opened file is checked. A caller
 that does not answer is taken to be switched off, and to hold no lock.
@@ -45,6 +50,7 @@ from records.ways import Way, asks_for_nodes_programs
 
 PROCEED = 0
 CHECKED_MAX = 1000  # files in one request
+LENT_PORTS_FROM = 32768  # Linux lends these to one program after the other.
 RETRY_S = 1.0  # between two requests to a caller that does not answer
 FOR_A_PORT = ". To use other machines, write your machine's address"
 # Each module imports only those before it.
@@ -89,6 +95,7 @@ class Questions:
         self._checked.resolve(None)
         self._opened: list[str] = []  # The next check takes these.
         self._workspace = ""  # of a copy
+        self._way = way
         self._keeps_servers = job.is_local or way is Way.LOCAL or _asks_for_node(record)
 
     def in_copy(self, task: PreparedRun, is_untrusted: bool) -> PreparedRun:
@@ -152,19 +159,29 @@ class Questions:
         if question.kind == "hidden":
             question.on_connected()
             return PROCEED
+        if question.kind == "bind":
+            self._share(question.words[0], question.words[1:], is_taking=True)
+            return PROCEED
         subject = bytes.fromhex(question.words[0])
         if question.kind == "set-id":
             self._job.runs_set_id = True
             self._recorder.note(RUNS_SET_ID + os.fsdecode(subject), Lack.SERVER)
             return PROCEED
-        if question.kind == "lock":
+        if question.kind in ("lock", "try"):
             path = os.fsdecode(subject)
+            if question.kind == "try" and not self._job.index.scope.is_cache(path):
+                self._share("file", question.words, is_taking=True)
             if self._is_copy(path):
                 own = f"{boot_id()} {question.words[1]}"
                 await self._check_locks(os.path.dirname(path), [path], own)
             return PROCEED
+        return await self._judge_connection(question, subject)
+
+    async def _judge_connection(self, question: CallQuestion, subject: bytes) -> int:
         parent = self._recorder.parent_pid
         if question.kind == "unix":
+            if self._share("unix", question.words):
+                return PROCEED
             server = await self._loop.in_thread(
                 self._at_name, question, subject, parent
             )
@@ -173,11 +190,48 @@ class Questions:
         if not (listeners.is_loopback(host) or listeners.is_this_machine(host)):
             question.on_connected()
             return PROCEED
+        if self._share(question.kind, question.words):
+            return PROCEED
         server = await self._loop.in_thread(_at_port, question, host, parent)
         if server is not None and not listeners.is_loopback(host):  # named on purpose
             question.on_connected()
             return PROCEED
         return await self._use(server, question)
+
+    # --- neighbours -------------------------------------------------------------------
+
+    def _share(self, kind: str, words: Sequence[str], is_taking: bool = False) -> bool:
+        """Note the use of an address or a lock; return whether that voids the run."""
+        record = self._record
+        submitter = record.needs.submitter
+        if (
+            not record.label
+            or _asks_for_node(record)
+            or (submitter and submitter.is_pool)
+        ):
+            return False
+        name = self._shared_name(kind, words)
+        key = record.label, name
+        if name and self._job.neighbours.meet(self._recorder, key, is_taking):
+            self._recorder.note(f"several tasks use {name}", Lack.DIRECT)
+        return self._recorder.void is not None
+
+    def _shared_name(self, kind: str, words: Sequence[str]) -> str:
+        """Return how a message calls it, or '' if no neighbour would mean the same."""
+        if kind in ("tcp", "udp"):
+            is_fixed = int(words[1]) < LENT_PORTS_FROM
+            return f"{kind.upper()} port {words[1]}" if is_fixed else ""
+        name = os.fsdecode(bytes.fromhex(words[0]))
+        if name.startswith("\0"):
+            return "@" + name.strip("\0").replace("\0", "@")
+        scope = self._job.index.scope
+        path = "/" + os.path.normpath(name).lstrip("/")
+        is_covered = is_within(path, scope.directory) or (
+            self._is_whole and scope.may_deliver(path)
+        )
+        return (
+            "" if is_covered and self._way is not Way.PLAIN else scope.shown_path(path)
+        )
 
     # --- servers ----------------------------------------------------------------------
 

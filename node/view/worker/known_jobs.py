@@ -8,6 +8,7 @@ from typing import Mapping, Sequence
 
 from node.contents.manifest import Entry, Kind
 from node.kernel.mounts import have_mounts_changed, mounts_version
+from node.running.interfaces import LackRecorder
 from node.view.directory_index import DirectoryIndex
 from node.view.entries import FileRow
 from node.view.worker.caller_link import CallerLink, NestedLink
@@ -16,6 +17,7 @@ from records.needs import File
 from records.noted_disks import Disks
 
 BATCH_FIRST = 16
+USES_MAX = 1000  # of a batch; a single instance is looked for at a program's start
 MODE_BITS = {
     Kind.FILE: stat.S_IFREG,
     Kind.DIRECTORY: stat.S_IFDIR,
@@ -30,6 +32,24 @@ class Amendment:
         self.earlier = earlier
         self.rows = {path: _row_of(entry) for path, entry in earlier.items()}
         self.key = hash(frozenset(self.rows.items()))
+
+
+class Neighbours:
+    """The addresses and locks that the runs of this node use, by job and name."""
+
+    def __init__(self) -> None:
+        self._uses: dict[LackRecorder, dict[tuple[str, str], bool]] = {}
+
+    def meet(self, run: LackRecorder, key: tuple[str, str], is_taking: bool) -> bool:
+        """Note a use; return whether another run has one too, and either takes it."""
+        live = self._uses = {r: u for r, u in self._uses.items() if r.parent_pid}
+        others = [u[key] for r, u in live.items() if r is not run and key in u]
+        if others and (is_taking or any(others)):
+            return True
+        own = live.setdefault(run, {})
+        if key in own or len(own) < USES_MAX:
+            own[key] = own.get(key, False) or is_taking
+        return False
 
 
 class KnownJob:
@@ -63,6 +83,9 @@ class KnownJob:
         self.layer_folders: dict[str, set[str]] = {}  # likewise
         self.batch_length = BATCH_FIRST  # the most tasks that its next batch here gets
         self.small_files: Sequence[File] | None = None  # once they have been fetched
+        self.neighbours = (
+            Neighbours()
+        )  # The node's, since a job may have several parts.
         self.is_local = False  # This node sees the same files as the submitter.
         self.mount_points: list[str] = []  # of the disks that its add has noted
         self._mounts_version = 0  # for which its view is planned

@@ -22,7 +22,7 @@ from node.view.directory_index import DirectoryIndex, ParentTask, read_index
 from node.view.entries import AWAY, CHUNK_BYTES
 from node.view.packs.usages import Usage, usage_of
 from node.view.worker.caller_link import NO_ANSWER, CallerLink, JobClaim
-from node.view.worker.known_jobs import KnownJob
+from node.view.worker.known_jobs import KnownJob, Neighbours
 from node.view.worker.unmounts import UnmountWatch
 from node.view.worker.view_parts import UntracedRun, ViewParts
 from node.view.worker.view_process import ENDED, ViewProcess
@@ -258,6 +258,7 @@ class ViewKeeper:
             parts.loop, parts.site, self._find_index, parts.config.view, parts.queries
         )
         self._jobs: dict[tuple[str, str, int, int, int, Disks], KnownJob] = {}
+        self._neighbours = Neighbours()
         self._latest_index: tuple[str, DirectoryIndex | None] = ("", None)
         self._views: dict[object, CallersView] = {}  # by caller and ids
         self._outdated = 0  # how often the servers so far have been left to end
@@ -317,6 +318,7 @@ class ViewKeeper:
             claim = claim._replace(basis=read_ticket(needs.ticket).basis)
             job = self._jobs.setdefault(key, self._new_job(record, index, claim))
             job.is_local = submitter.site == abilities.site()
+            job.neighbours = self._neighbours
             job.note_mounts(disks)
         job = self._jobs[key] = self._jobs.pop(key)
         for old in list(self._jobs)[:-JOBS_MAX]:

@@ -54,7 +54,7 @@ def test_a_view_asks_about_the_right_calls(number_of, architecture):
     for wide in "fcntl64", "chown32", "lchown32", "fchown32":
         theirs[wide[:-2]] = number_of(architecture, wide) or theirs[wide[:-2]]
     if architecture == I386:  # libseccomp gives the way through socketcall.
-        theirs.update(connect=362, sendto=369)
+        theirs.update(bind=361, connect=362, sendto=369)
     column = question_filter.ARCHITECTURES.index(architecture)
     assert {n: each[column] for n, each in question_filter.NUMBERS.items()} == theirs
 
