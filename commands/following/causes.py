@@ -26,6 +26,7 @@ from commands.port.call import Call
 from commands.port.terms import SHELL_TERMS, Terms
 from commands.port.wording import counted, listed
 from leoronic.shared.credentials import has_known_name
+from node.view.places import cache_around
 from records.ended import CauseKind, classify
 from records.record import Evidence, Record, State, evidence_in
 from records.submitter import Submitter
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
 CAUSES_SHOWN = 10  # then the rest are only counted
 MACHINES_SHOWN = 4
 SIDE_BY_SIDE_ADVICE = "Its tasks take turns; to run them side by side, add: --direct"
+MUST_TAKE_TURNS = "several "  # begins a cause for which --direct alone would be wrong
 _VARYING = re.compile(r"\d+|\b[0-9a-f]{8,}\b")  # numbers, pids and workspaces' names
 # A record has only this text. A path in the task's directory is relative.
 _WITHHELD = re.compile(r"it reads (.*), which is private", re.DOTALL)
@@ -185,6 +187,8 @@ def _advice_for_void(
         return ""
     if has_connected:
         again = "Check what it has sent. To run it on this machine, add: --direct"
+        if evidence.void.startswith(MUST_TAKE_TURNS):
+            again += " --at-most 1"
         return again + _advice_to_send(evidence.void, SHELL_TERMS)
     if classify(evidence.void) is CauseKind.TOO_OLD:
         return f"Use a newer machine, or {reasons.FOR_OLD_PROCESSORS}"
@@ -216,7 +220,7 @@ def _moved(blame: str, finding: Finding, home: str, terms: Terms, is_map: bool) 
     if blame in (INDIRECT, COPY_AT_HOME):
         text = f"the job ran directly on {home}: {finding.void}"
         remedy = _remedy_for_move(finding.void, terms) or SIDE_BY_SIDE_ADVICE
-        is_shared = finding.void.startswith("several ")  # They have to take turns.
+        is_shared = finding.void.startswith(MUST_TAKE_TURNS)
         return f"{text}. {remedy}" if is_map and not is_shared else text
     if blame == ANY_VIEW:
         return f"the job ran on copies of your files: {finding.void}"
@@ -233,9 +237,10 @@ def _remedy_for_move(void: str, terms: Terms) -> str:
     withheld = _WITHHELD.fullmatch(void)
     if withheld:
         path = withheld[1]
-        cache = re.match(r"~/\.cache/[^/]+", withheld[1])
-        if cache and not has_known_name(path):  # A model has many files.
-            path = cache[0]
+        if path.startswith("~/") and not has_known_name(path):
+            # A model has many files, and so have a program's settings.
+            cache = re.match(r"~/\.cache/[^/]+", path)
+            path = cache[0] if cache else cache_around(path, "~") or path
         return f"To let other machines read it, add: {terms.send} {_as_word(path)}"
     remedy = f"To use other machines, add: {terms.nodes_programs}"
     return remedy if "set-id" in void else ""
@@ -270,6 +275,8 @@ class Avoidances:
             for findings, record in self._jobs.items()
             if findings not in self._stranded  # Its failure names the causes.
             for blame, finding in findings.avoided.items()
+            # Its advice to add --direct could be wrong for the other cause.
+            if not (blame == COPY_AT_HOME and INDIRECT in findings.avoided)
         ]
         for text in list(dict.fromkeys(texts))[:CAUSES_SHOWN]:
             self._call.err(text)

@@ -36,6 +36,7 @@ from leoronic.shared.privacy import (
 )
 from leoronic.shared.tree import Outside, Tree, view_root
 from node.view.caller.indexing import Claims, expanded, signing_key
+from node.view.places import cache_around
 from node.workspace.snapshot import Snapshot
 
 # A task with --after lists at most this many names to look for among the results of
@@ -86,6 +87,7 @@ class FilePlan:
         self.parts: dict[InputPart, int] = {}  # each distinct part, with its index
         self.indexes: list[int] = []  # for each row, the index of its part
         self.read_by_others: dict[str, str] = {}  # as Code.variables, for awk's scripts
+        self._sent_caches: list[str] = []  # folders outside the tree, without links
         guessed = request.variables.get(GUESSED, "")
         given = len(request.sends) - (int(guessed) if guessed.isdecimal() else 0)
         for number, path in enumerate(request.sends):
@@ -169,6 +171,7 @@ class FilePlan:
         """Yield the absolute paths that the line or the values of the portion name."""
         for part in (self.shared_part(), *self.parts):
             yield from map(self._tree.full, part.named)
+        yield from self._sent_caches
         yield from expanded(self._selector.named_outside, self._tree.top, self._home)
 
     @property
@@ -301,6 +304,12 @@ class FilePlan:
                 )
         except Outside:
             full = os.path.join(self._tree.top, os.path.expanduser(path))
+            real = os.path.realpath(full)
+            cache = "" if is_guess else cache_around(real, os.path.realpath(self._home))
+            if self._has_views and cache and os.path.isdir(real):
+                # Unlike the line's paths, this does not ask for what is written there.
+                self._sent_caches.append(real)
+                return self.privacy.allow(full)
             if self._has_views and (os.path.exists(full) or glob.glob(full)):
                 return self._selector.force_outside(path)
             remedy = "Name something in this directory, or link to it from here"

@@ -42,7 +42,7 @@ INSTALLED_FOLDERS = "bin", "sbin", "lib", "lib64", "libexec", "include"  # of a 
 # Programs look into these folders of ~/.cache unasked, and do without them.
 _DISPENSABLE = re.compile(
     r"/\.cache/(?:fontconfig|matplotlib|ImageMagick|gstreamer-[0-9.]+|mesa_\w+|pip"
-    r"|ccache|go-build|babl|gegl-[0-9.]+|inkscape|blender|thumbnails)"
+    r"|ccache|go-build|babl|gegl-[0-9.]+|inkscape|blender|thumbnails|dconf)"
 )
 
 

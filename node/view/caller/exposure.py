@@ -58,6 +58,9 @@ class Exposure:
         self._own_files = {_identity(path) for path in self._own}
         self._root = view_root(scope.directory)
         claimed = [*map(self._within, [scope.directory, *scope.named]), *scope.prefixes]
+        # A cache that --send names is only opened; see commands/inputs/file_plan.py.
+        sent = (self._within(path) for path in consent.opened if path[-1:] != "/")
+        claimed += (path for path in sent if places.cache_around(path, scope.home))
         self._granted = {path for path in claimed if not is_wide(path, scope.home)}
         for path in scope.named:
             if not (

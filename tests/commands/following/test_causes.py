@@ -43,6 +43,8 @@ def ending(state, phase, given_up="", terms=SHELL_TERMS, cores=1, **detail):
         ("it reads ~/my diary, which is private", "add: --send ~/'my diary'"),
         ("it reads diary, which is private", "add: --send diary"),
         ("it reads ~/.cache/hub/m/w, which is private", "add: --send ~/.cache/hub"),
+        ("it reads ~/.config/GIMP/2/rc, which is private", "--send ~/.config/GIMP"),
+        ("it reads ~/.config/app/rc, which is private", "--send ~/.config/app/rc"),
         ("it changes ~/.local/bin/a, which is outside the directory", "the directory"),
     ],
 )
