@@ -105,6 +105,13 @@ def test_a_void_run_that_has_connected_says_what_to_type_and_not_that_it_has_mov
     assert "add: --direct" in advice and advice.endswith("--send diary") and not said
 
 
+def test_tasks_that_have_met_are_not_advised_to_run_side_by_side():
+    void = {"void": "several tasks use TCP port 80", "blame": INDIRECT}
+    assert "--direct" not in ending(State.WAITING, Phase.RETURNED, **void)[1][0]
+    advice, _ = ending(State.FAILED, Phase.ENDED, exit=1, connected=True, **void)
+    assert advice.endswith("add: --direct --at-most 1")
+
+
 @pytest.mark.parametrize(
     "void, end",
     [
