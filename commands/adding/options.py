@@ -162,8 +162,9 @@ class Options:
             value = given if equals else await call.caller.variable(name)
             if value is None:
                 raise UsageError(
-                    f"--env {name}: that variable is not set. Set it, or write "
-                    f"--env {name}=VALUE. An exported function needs no --env"
+                    f"--env {name}: that variable is not set, or not exported. "
+                    f'Write --env {name}="${name}" or --env {name}=VALUE. '
+                    "An exported function needs no --env"
                 )
             variables[name] = value
         return variables
