@@ -20,7 +20,15 @@ from node.config import node_settings
 from node.update import FORMER_FILES
 from tests.support.clusters.nodes import Member
 from tests.support.helpers import CHECKOUT
-from tests.support.manual_examples import GUIDE, JARGON, examples, fenced, normal
+from tests.support.manual_examples import (
+    GUIDE,
+    JARGON,
+    examples,
+    fenced,
+    install_program,
+    normal,
+)
+from tests.support.tiers import extra
 
 PATHS = [CHECKOUT / name for name in ("README.md", "CHANGELOG.md", "tests/README.md")]
 PATHS += sorted(CHECKOUT.glob("docs/**/*.md"))
@@ -243,16 +251,24 @@ def test_nothing_cites_a_document_that_readers_do_not_have():
     assert not [n for n in texts if cited.search((CHECKOUT / n).read_text("utf-8"))]
 
 
+def pages_in_forms():
+    """CI types the guide with the program, as lab/setup/test_guide.py has functions."""
+    for page in filter(lambda page: examples(PAGES[page]), [*PAGES][1:]):
+        is_guide = page == "docs/guide.md"
+        yield page, "program" if is_guide else "function"
+        yield extra(page, "function" if is_guide else "program")
+
+
 @pytest.mark.medium
-@pytest.mark.parametrize(
-    "page", [page for page in [*PAGES][1:] if examples(PAGES[page])]
-)
-def test_the_examples_print_what_they_show(page, tmp_path):
+@pytest.mark.parametrize("page, form", list(pages_in_forms()))
+def test_the_examples_print_what_they_show(page, form, tmp_path):
     steps = examples(PAGES[page])
     lines = ["eval %s 2>&1; printf '\\n<>\\n'" % quote(command) for command, _ in steps]
     path = os.path.dirname(os.environ["LEORONIC_PYTHON"]) + ":" + os.environ["PATH"]
-    env = {"PATH": path}
     with Member() as node:
+        env = {"PATH": f"{node.top}/bin:{path}"}
+        if form == "program":
+            install_program(node.top)
         (node.top / "leoronic").symlink_to(CHECKOUT)  # The manual's ~/leoronic
         _, out, _ = node.sh("\n".join(lines), cwd=tmp_path, env=env)
     printed = re.sub(r"\b%s\b" % re.escape(socket.gethostname()), "old1", out.decode())

@@ -1,4 +1,7 @@
-"""The recipes and the README's job, typed as the pages have them, on tiny inputs."""
+"""The recipes and the README's job, typed as the pages have them, on tiny inputs.
+
+CI types them with `leoronic` as a program, and the extra tier as a function.
+"""
 
 import gzip
 import http.server
@@ -12,7 +15,15 @@ from node.config import homes
 from tests.support import requires
 from tests.support.clusters.nodes import PATIENCE_S, Member
 from tests.support.helpers import CHECKOUT, until
-from tests.support.manual_examples import GUIDE, MORE_RECIPES, examples, fenced
+from tests.support.manual_examples import (
+    GUIDE,
+    MORE_RECIPES,
+    TYPES,
+    examples,
+    fenced,
+    install_program,
+)
+from tests.support.tiers import extra
 
 pytestmark = pytest.mark.slow
 
@@ -35,9 +46,16 @@ def node():
         yield member
 
 
+@pytest.fixture(params=["program", extra("function")])
+def form(request):
+    return request.param
+
+
 @pytest.fixture
-def home(tmp_path):
+def home(tmp_path, form):
     (tmp_path / "leoronic").symlink_to(CHECKOUT)
+    if form == "program":
+        install_program(tmp_path)
     return tmp_path
 
 
@@ -65,10 +83,24 @@ def test_every_recipe_has_a_test():
     names = {"test_" + title.lower().replace(" ", "_") for title in RECIPES}
     files = (
         CHECKOUT / "tests/lab" / name
-        for name in ("setup/test_guide.py", "bare_machines/test_blender.py")
+        for name in (
+            "setup/test_guide.py",
+            "bare_machines/test_blender.py",
+            "bare_machines/test_office.py",
+        )
     )
     on_a_lan = [n for file in files for n in re.findall(r"def (\w+)", file.read_text())]
     assert names and names <= {*globals(), *on_a_lan}
+
+
+def test_a_variable_that_is_not_exported_is_sent_or_the_advice_sends_it(bash, form):
+    assert bash("type -t leoronic") == TYPES[form] + "\n"
+    line = "film='a b'; leoronic run --env film 'echo \"$film\"'"
+    said = bash(line + " 2>&1 || echo $?")
+    if form == "program":
+        assert "not exported" in said and said.endswith("\n2\n")
+        said = bash(line.replace("--env film", re.search(r"Write (\S+ \S+)", said)[1]))
+    assert said == "a b\n"
 
 
 def test_the_readmes_first_command(bash):
@@ -76,6 +108,7 @@ def test_the_readmes_first_command(bash):
     assert printed == bash("cd ~/leoronic; for f in docs/*.md; do wc -l $f; done")
 
 
+@pytest.mark.parametrize("form", ["function"])  # These shells get an alias instead.
 @pytest.mark.parametrize("shell", ["zsh", "fish"])
 def test_the_readmes_line_for_other_shells(bash, home, shell):
     requires.programs(shell)
@@ -93,7 +126,7 @@ def test_the_readmes_line_for_other_shells(bash, home, shell):
 
 def test_the_readmes_photos(bash, home):
     requires.programs("convert")
-    bash("mkdir ~/bin ~/photos; convert -size 8x4 xc:red xc:blue ~/photos/%d.jpg")
+    bash("mkdir -p ~/bin ~/photos; convert -size 8x4 xc:red xc:blue ~/photos/%d.jpg")
     desktop = home / "bin/notify-send"  # The real one needs a desktop.
     desktop.write_text('#!/bin/sh\necho "$1" >>~/shown\n')
     desktop.chmod(0o755)
@@ -235,8 +268,11 @@ def test_a_nightly_job(bash, folder):
     assert bash("zcat a.log.gz") == "today\n"
 
 
-def test_a_nightly_job_from_cron(bash, node):
+def test_a_nightly_job_from_cron(bash, node, form):
     line = recipe("A nightly job", "crontab").split(None, 5)[5]
+    if form == "program":  # as the page says for a package
+        path = bash("rm ~/leoronic; type -p leoronic").strip()
+        line = line.replace("bash ~/leoronic/leoronic", path)
     assert "%" not in line  # cron would end the command there
     for day in ("Monday", "Tuesday"):
         bash(f"mkdir -p ~/logs; echo {day} >~/logs/a.log")
@@ -267,11 +303,13 @@ def test_a_notification(bash, folder):
     assert posted == [b"check: 2 good, 1 bad"]
 
 
+@pytest.mark.parametrize("form", ["function", extra("program")])
 def test_a_build(bash, folder):
     requires.programs("make", "gcc")
     (folder / "Makefile").write_text("hello: hello.o\n")
     (folder / "hello.c").write_text("int main() { return 0; }\n")
     source = fenced("sh", GUIDE["Setting up"])[0].splitlines()[0]
     (folder / "typed").write_text(f"{source}\n{recipe('A build')}")
+    # Without a program, that line offers make the one in commands/setup/on_path.
     printed = bash("bash --norc -i typed 2>&1; ./hello; make -q")
     assert printed.count("leoronic run gcc") == 2 and "leoronic:" not in printed

@@ -1,6 +1,12 @@
-"""Reading the console examples of the manual."""
+"""Reading the examples of the manual, and the two forms of the command in them.
+
+`leoronic` is a function after `source leoronic_utilities`, unless a program of that
+name is on the PATH. The program is the stricter form, since it sees only what the shell
+exports.
+"""
 
 import re
+import shutil
 
 from tests.support.helpers import CHECKOUT
 
@@ -12,11 +18,25 @@ def _by_heading(page):
 
 MORE_RECIPES = _by_heading("docs/recipes.md")
 GUIDE = {**_by_heading("docs/guide.md"), **MORE_RECIPES}
+TYPES = {"function": "function", "program": "file"}  # what `type -t leoronic` prints
 # The terms of the reference, which the everyday path does without.
 JARGON = re.compile(
     r"\b(view|void|workspace|dummy|dummie|placeholder|trace|pack|stub|caller|submitter"
     r"|withheld|leader|grant|state directory)s?\b"
 )
+
+
+def install_program(prefix, folder=CHECKOUT):
+    """Make PREFIX/bin/leoronic as a package does, for the program in a folder."""
+    for name in ("bin", "share"):
+        (prefix / name).mkdir(parents=True, exist_ok=True)
+    shutil.copy(str(CHECKOUT / "packaging/bin/leoronic"), str(prefix / "bin"))
+    (prefix / "share/leoronic").symlink_to(folder)
+
+
+def remove_program(prefix):
+    (prefix / "bin/leoronic").unlink()
+    (prefix / "share/leoronic").unlink()
 
 
 def fenced(kind, text):

@@ -21,6 +21,7 @@ PACKAGES = {  # on Debian, where the name differs
     "/usr/bin/go": "golang-go",
     "mkfs.ext4": "e2fsprogs",
     "convert": "imagemagick",
+    "soffice": "libreoffice-writer",
     "/usr/bin/python3": "python3",
     "/usr/bin/f2py3": "python3-numpy",
     **{"getfattr": "attr", "setfattr": "attr"},

@@ -4,7 +4,7 @@ import pytest
 
 from tests.support import requires
 from tests.support.machines.bare_lan import Setup, bare_lan
-from tests.support.manual_examples import GUIDE, fenced
+from tests.support.manual_examples import GUIDE, TYPES, fenced, install_program
 
 pytestmark = pytest.mark.timeout(1800)
 MAKE_SCENE = """
@@ -23,7 +23,8 @@ bpy.ops.wm.save_as_mainfile(filepath=os.path.abspath("scene.blend"))
 """
 
 
-def test_an_animation():
+@pytest.mark.parametrize("form", TYPES)
+def test_an_animation(form):
     requires.programs("blender")
     with bare_lan(Setup(), rate="") as lan:
         laptop, folder = lan.first, lan.first.folder("film")
@@ -35,6 +36,8 @@ def test_an_animation():
         local = laptop.check("cksum frames/*; rm -r frames", folder)
         assert len({line.split()[0] for line in local.splitlines()}) == 3
 
+        if form == "program":
+            install_program(laptop.user_home / "tools", laptop.program)
         (line,) = fenced("sh", GUIDE["An animation"])
         code, _, err = laptop.sh("last=3; " + line, 200, cwd=folder)
         assert code == 0 and b"was moved" not in err and b"dropped" not in err, err

@@ -4,7 +4,7 @@ No line that Leoronic prints on the way may need a term of the reference.
 """
 
 import re
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -12,7 +12,16 @@ from tests.support import requires
 from tests.support.helpers import until
 from tests.support.machines.new_lan import new_lan
 from tests.support.machines.terminals import PROMPT, Shell
-from tests.support.manual_examples import GUIDE, JARGON, examples, fenced
+from tests.support.manual_examples import (
+    GUIDE,
+    JARGON,
+    TYPES,
+    examples,
+    fenced,
+    install_program,
+    remove_program,
+)
+from tests.support.tiers import extra
 
 pytestmark = pytest.mark.timeout(1800)  # with debootstrap
 LABEL = """
@@ -24,6 +33,8 @@ if not model.exists():
     model.chmod(0o600)
 print(model.read_text())
 """
+# For recipes, CI takes the stricter form.
+as_a_program = pytest.mark.parametrize("form", ["program", extra("function")])
 
 
 def commands(title):
@@ -38,8 +49,13 @@ def lan(tmp_path_factory):
         yield lan
 
 
+@pytest.fixture(params=["function", extra("program")])
+def form(request):
+    return request.param
+
+
 @pytest.fixture
-def type_(lan):
+def type_(lan, form):
     """Start the laptop; yield a function that types lines and returns the screen."""
 
     def type_lines(*lines, code=0):
@@ -53,9 +69,13 @@ def type_(lan):
         return screen
 
     lan.first.check("cp -rT ~/downloaded ~/leoronic")
-    with closing(Shell(lan.first)) as shell:
+    with closing(Shell(lan.first)) as shell, ExitStack() as stack:
+        if form == "program":
+            install_program(lan.first.user_home / "tools", "../../leoronic")
+            stack.callback(remove_program, lan.first.user_home / "tools")
         shell.expect(PROMPT)
         started = type_lines("cd", *commands("Setting up")[:2])
+        assert TYPES[form] in type_lines("type -t leoronic")
         assert "leoronic join" in started
         assert not re.search("comrade|ghost|tasks run in|copy it to", started)
         yield type_lines
@@ -78,7 +98,7 @@ def test_everyday_jobs_beside_a_machine_that_has_only_its_own_programs(type_, la
     usage = type_("leoronic --help")
     assert " map " in usage and " join " in usage and usage.count("\n") < 22
 
-    type_("echo true >s.sh")
+    type_("cd $(mktemp -dp ~)", "echo true >s.sh")
     for option in ("", "--programs node"):
         said = type_(
             f"leoronic map {option} 'bash s.sh ; convert -version >{{}}' -- 1 2"
@@ -107,7 +127,7 @@ def test_everyday_jobs_beside_a_machine_that_has_only_its_own_programs(type_, la
 
 @pytest.mark.ci
 def test_the_slips_of_a_newcomer(type_):
-    type_(commands("Setting up")[2], "mkdir slips; cd slips")
+    type_(commands("Setting up")[2], "mkdir -p slips; cd slips")
     assert "Does any file match" in type_("leoronic map cat -- *.csv", code=1)
     type_("leoronic map --name parts false -- 1 2", code=1)
     assert "Did you mean parts?" in type_("leoronic why part", code=1)
@@ -122,30 +142,36 @@ def test_the_slips_of_a_newcomer(type_):
 
 
 @pytest.mark.ci
-def test_a_downloaded_model(type_, lan):
-    folder = lan.first.folder("texts")
+@as_a_program
+def test_a_downloaded_model(type_, lan, form):
+    folder = lan.first.folder("texts-" + form)
     (folder / "label.py").write_text(LABEL)
     type_(commands("Setting up")[2], "leoronic drain", "mkdir -pm 700 ~/.cache")
-    type_("cd texts; touch first.txt second.txt", *commands("A downloaded model"))
+    type_(f"cd {folder.name}; touch first.txt second.txt")
+    type_(*commands("A downloaded model"))
     assert [p.read_text() for p in folder.glob("*.label")] == [
         "downloaded by old1\n"
     ] * 2
 
 
 @pytest.mark.ci
-def test_a_second_person(type_, lan):
+@as_a_program
+def test_a_second_person(type_, lan, form):
     invitation, job = fenced("sh", GUIDE["A second person"])
     type_(invitation.strip().replace("bob@laptop2", "ann@old2 ann@old3"))
     type_("leoronic drain old2")
     second = lan.all[1]
-    assert (
-        second.check(f"seq 2 >a.txt\n{job}zcat a.txt.gz", second.folder("his"))
-        == "1\n2\n"
-    )
+    folder = second.folder("his-" + form)
+    lines = f"seq 2 >a.txt\n{job}zcat a.txt.gz; type -t leoronic"
+    if form == "program":
+        install_program(folder / ".local", "../../../leoronic")
+        lines = "unset -f leoronic; PATH=$PATH:$PWD/.local/bin\n" + lines
+    assert second.check(lines, folder).split() == ["1", "2", TYPES[form]]
     assert "ann@old2" in type_("leoronic jobs")
 
 
 @pytest.mark.ci
+@as_a_program
 def test_a_classroom(type_):
     (line,) = commands("A classroom")
     assert (

@@ -16,7 +16,8 @@ from tests.support import requires
 from tests.support.helpers import CHECKOUT, until
 from tests.support.machines.new_lan import new_lan
 from tests.support.machines.terminals import PROMPT, WAIT_S, Shell
-from tests.support.manual_examples import examples, fenced, normal
+from tests.support.manual_examples import examples, fenced, install_program, normal
+from tests.support.tiers import extra
 
 pytestmark = [pytest.mark.ci, pytest.mark.timeout(1800)]  # with debootstrap
 README = (CHECKOUT / "README.md").read_text()
@@ -71,13 +72,20 @@ def photos_of(laptop, size):
         yield f"IMG {n + 1}.jpg", scene.replace(b"photo NNN", b"photo %03d" % n)
 
 
+@pytest.fixture(params=["function", extra("program")])
+def form(request):
+    return request.param
+
+
 @pytest.fixture
-def lan(tmp_path):
+def lan(tmp_path, form):
     with new_lan(tmp_path) as lan:
+        if form == "program":
+            install_program(lan.first.user_home / "tools", "../../leoronic")
         yield lan
 
 
-def test_a_cluster_is_made_by_copying_the_folder(lan):
+def test_a_cluster_is_made_by_copying_the_folder(lan, form):
     first, *others = lan.all
     for machine in others:
         copy = machine.user_home / "leoronic"
@@ -101,7 +109,11 @@ def test_a_cluster_is_made_by_copying_the_folder(lan):
             console.expect("code: $")
             console.type(code)
             console.expect("is ready")
-        for command, shown in examples(CLUSTER):
+        page = CLUSTER
+        if form == "program":  # Its advice has the verbs' usual names.
+            page = re.sub("leoronic_(?!utilities)", "leoronic ", page)
+            page = page.replace("type: leoronic get_output", "type: leoronic logs")
+        for command, shown in examples(page):
             start = len(shell.lines())
             shell.type(command)
             assert shell.expect(PROMPT)[1] == "0", command
