@@ -78,8 +78,8 @@ def test_so_do_views_for_what_they_share(caller, kind):
     assert take_turns(said)
 
 
-@in_ways(Way.FULL, Way.LOCAL)
-@pytest.mark.parametrize("kind", ["file", "lock"])
+@pytest.mark.parametrize("way", [Way.LOCAL, extra(Way.FULL)], ids=["local", "full"])
+@pytest.mark.parametrize("kind", ["file", extra("lock")])
 def test_views_with_their_own_socket_or_lock_run_side_by_side(caller, kind):
     place = caller.top / "one"
     said = convert(caller.sh, caller.folder, caller.shared / "go", kind, place)
