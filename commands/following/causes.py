@@ -25,6 +25,7 @@ from commands.port.call import Call
 from commands.port.terms import SHELL_TERMS, Terms
 from commands.port.wording import counted, listed, typed_path
 from leoronic.shared.credentials import has_known_name
+from node.view.places import cache_around
 from records.ended import CauseKind, classify
 from records.needs import Needs
 from records.record import Record, State, evidence_in
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
 
 CAUSES_SHOWN = 10  # then the rest are only counted
 MACHINES_SHOWN = 4
+MUST_TAKE_TURNS = "several "  # begins a cause for which --direct alone would be wrong
 _VARYING = re.compile(r"\d+|\b[0-9a-f]{8,}\b")  # numbers, pids and workspaces' names
 # A record has only this text. A path in the task's directory is relative.
 _WITHHELD = re.compile(r"it reads (.*), which is private", re.DOTALL)
@@ -202,6 +204,8 @@ def _advice_for_void(record: Record, submitter: Submitter) -> str:
     if "connected" in reasons.detail(record):
         again = "Check what it has sent. To run it on this machine, "
         again += adding_direct(record.needs)
+        if evidence.void.startswith(MUST_TAKE_TURNS):
+            again += " --at-most 1"
         return again + _advice_to_send(evidence.void, SHELL_TERMS)
     if classify(evidence.void) is CauseKind.TOO_OLD:
         return f"Use a newer machine, or {reasons.FOR_OLD_PROCESSORS}"
@@ -235,7 +239,7 @@ def _moved(blame: str, finding: Finding, record: Record, terms: Terms) -> str:
         text = f"the job ran directly on {home}: {finding.void}"
         remedy = _remedy_for_move(finding.void, terms)
         remedy = remedy or side_by_side_advice(record.needs)
-        is_shared = finding.void.startswith("several ")  # They have to take turns.
+        is_shared = finding.void.startswith(MUST_TAKE_TURNS)
         return f"{text}. {remedy}" if record.value and not is_shared else text
     if blame == ANY_VIEW:
         return f"the job ran on copies of your files: {finding.void}"
@@ -252,9 +256,10 @@ def _remedy_for_move(void: str, terms: Terms) -> str:
     withheld = _WITHHELD.fullmatch(void)
     if withheld:
         path = withheld[1]
-        cache = re.match(r"~/\.cache/[^/]+", withheld[1])
-        if cache and not has_known_name(path):  # A model has many files.
-            path = cache[0]
+        if path.startswith("~/") and not has_known_name(path):
+            # A model has many files, and so have a program's settings.
+            cache = re.match(r"~/\.cache/[^/]+", path)
+            path = cache[0] if cache else cache_around(path, "~") or path
         return f"To let other machines read it, add: {terms.send} {typed_path(path)}"
     remedy = f"To use other machines, add: {terms.nodes_programs}"
     return remedy if "set-id" in void else ""
@@ -284,6 +289,8 @@ class Avoidances:
             for findings, record in self._jobs.items()
             if findings not in self._stranded  # Its failure names the causes.
             for blame, finding in findings.avoided.items()
+            # Its advice to add --direct could be wrong for the other cause.
+            if not (blame == COPY_AT_HOME and INDIRECT in findings.avoided)
         ]
         for text in list(dict.fromkeys(texts))[:CAUSES_SHOWN]:
             self._call.err(text)

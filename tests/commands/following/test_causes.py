@@ -43,6 +43,8 @@ def ending(state, phase, given_up="", terms=SHELL_TERMS, cores=1, **detail):
         ("it reads ~/my diary, which is private", "add: --send ~/'my diary'"),
         ("it reads diary, which is private", "add: --send diary"),
         ("it reads ~/.cache/hub/m/w, which is private", "add: --send ~/.cache/hub"),
+        ("it reads ~/.config/GIMP/2/rc, which is private", "--send ~/.config/GIMP"),
+        ("it reads ~/.config/app/rc, which is private", "--send ~/.config/app/rc"),
         ("it changes ~/.local/bin/a, which is outside the directory", "the directory"),
     ],
 )
@@ -101,6 +103,13 @@ def test_a_void_run_that_has_connected_says_what_to_type_and_not_that_it_has_mov
     void = {"void": "it reads diary, which is private", "blame": ELSEWHERE}
     advice, said = ending(State.FAILED, Phase.ENDED, exit=1, connected=True, **void)
     assert "add: --direct" in advice and advice.endswith("--send diary") and not said
+
+
+def test_tasks_that_have_met_are_not_advised_to_run_side_by_side():
+    void = {"void": "several tasks use TCP port 80", "blame": INDIRECT}
+    assert "--direct" not in ending(State.WAITING, Phase.RETURNED, **void)[1][0]
+    advice, _ = ending(State.FAILED, Phase.ENDED, exit=1, connected=True, **void)
+    assert advice.endswith("add: --direct --at-most 1")
 
 
 @pytest.mark.parametrize(
