@@ -43,12 +43,13 @@ class Job(NamedTuple):
 
 
 async def jobs(call: Call) -> None:
-    """leoronic_jobs [--all] [--json] [NAME]: show the progress of each job, or one.
+    """leoronic_jobs [--all] [--json] [ID|NAME]: show the progress of each job.
 
     Every map is a job, and so is every --name. A retried task counts once, by its
     newest try. A terminal gets one screen: the unfinished jobs, the machines and
     the jobs that finished last. Tasks without a name are shown in parentheses.
 
+    NAME     only that job
     FAILED   tasks that failed, or whose results could not be delivered
     TIME     from the job's add to its last delivery
     LEFT     the estimated time until the job has finished
