@@ -262,7 +262,9 @@ def test_each_run_has_its_own_unchanged_file_under_a_kept_name(box):
     for _ in range(2):
         assert box.out("cat data/in", files=(file,), keep_names=True) == "content"
         box.run("sed -i s/o/x/ data/in", files=(file,), keep_names=True)
-    assert box.files() == ["go", "up"]
+    edits = sorted(path.read_text() for path in box.work.glob("data/*"))
+    assert edits == ["contentmore\n", "cxntent", "cxntent"]
+    assert box.files() == ["data", "go", "up"] and not (box.work / "data/in").exists()
 
 
 def test_no_name_leads_out_of_the_working_directory(box):

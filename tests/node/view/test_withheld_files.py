@@ -290,7 +290,7 @@ def test_a_withheld_file_is_an_omission_unless_it_is_sent_too(home):
     "line, word",
     [
         (". ./.env", "./.env"),
-        ("ssh -i ~/.ssh/id host", "'~/.ssh/id'"),
+        ("ssh -i ~/.ssh/id host", "~/.ssh/id"),
         ("cat ../data/d*", "'../data/d*'"),
         ("ls sub; echo >.env", ""),
     ],
