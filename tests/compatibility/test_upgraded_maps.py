@@ -38,7 +38,7 @@ def test_its_log_and_its_own_results_are_no_changes(release):
         has_template = release is not V1_5
         shown = "command: bash convert.sh" + ("\n" if has_template else " a")
         assert shown in report, report
-        assert "3 tasks: 3 done" in report and "ran for" in report
+        assert "3 tasks: 3 done" in report and "lasted" in report
 
 
 @pytest.mark.slow

@@ -47,10 +47,12 @@ export function action(label, words, question = "") {
 	async function run(event) {
 		if (isActing || event.detail > 1 || (question && !confirm(question))) return;
 		isActing = true;
-		event.target.disabled = true; // The next drawing undoes this.
-		await post("do", words).catch((error) => alert(error.message));
+		event.target.disabled = true; // After a success, it stays so until the new state is drawn.
+		const refusal = await post("do", words).then(() => null, (error) => error);
 		isActing = false;
+		event.target.disabled = !refusal;
 		refresh();
+		if (refusal) alert(refusal.message);
 	}
 	return html("button", { onclick: run, "data-key": label, title: "leoronic " + words.join(" ") }, label);
 }

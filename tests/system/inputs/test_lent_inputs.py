@@ -64,7 +64,7 @@ def test_tasks_see_the_version_of_the_add_and_not_each_others_writes(caller, wor
     before = subprocess.check_output(["cksum", "big"], cwd=str(work)).decode()
     script = (
         f"leoronic_drain {caller.worker.address}\n"
-        "leoronic_map --no-wait --name later --results none "
+        "leoronic_map --no-wait --name later --results '*.none' "
         "'cksum big; echo {} >>big' -- 1 2 3 4 5 >&2; echo new >big\n"
         f"leoronic_undrain {caller.worker.address}; leoronic_wait later >&2\n"
         "leoronic_get_output later"
