@@ -1,5 +1,6 @@
 """LibreOffice has one private profile, and allows one instance for it."""
 
+import fcntl
 import re
 
 import pytest
@@ -12,6 +13,14 @@ pytestmark = pytest.mark.timeout(1800)
 NAMES = "a", "b b", "c", "d"
 (RECIPE,) = fenced("sh", GUIDE["Office documents"])
 OPTION, CONVERT = re.findall("leoronic map (.*) ('.*'.*)", RECIPE)[0]
+
+
+@pytest.fixture(autouse=True)
+def _one_at_a_time(tmp_path_factory):
+    """All tests' laptops share /tmp, where they would find each other's socket."""
+    with open(tmp_path_factory.getbasetemp().parent / "office.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
 
 
 def write_documents(laptop):
