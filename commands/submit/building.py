@@ -210,7 +210,8 @@ class Builder:
         if self._commands(0)[0] != fill(as_typed, 1, self._values.rows[0]):
             self._call.err(
                 "with --no-results, anything written to a path inside this directory "
-                "is dropped. To write to a disk that the nodes share, add: --no-send"
+                "is dropped. To write to a disk that the nodes share, leave out any "
+                "--no-copy, and add: --no-send"
             )
 
     async def more_tasks(self) -> list[NewTask]:

@@ -132,7 +132,8 @@ def test_retry_asks_after_a_success_and_old_tries_say_so(cluster, node, page, wi
 
 def test_a_cancelled_job_is_not_drawn_as_failed(node, page):
     node.call("leoronic_map", "--no-wait", "--name", "cut", "sleep", "--", "60", "61")
-    page.show("job/cut", "2 running", "2s so far")
+    page.show("job/cut", "2 running")
+    until("2 s have passed", lambda: re.search(r"([2-9]|\d\d)s so far", page.text()))
     page.click("Delete")
     page.answer(is_yes=True)
     shows(page, "cancelled today", "2 deleted")
