@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 from itertools import chain, count
-from typing import TYPE_CHECKING, Iterator, Mapping
+from typing import TYPE_CHECKING, Mapping
 
 from commands.following import lookup, reasons
 from commands.port.call import Call
@@ -14,6 +14,7 @@ from commands.port.wording import amount
 from conditions import ON_COMMANDS, ON_ONE_TASK, Condition
 from node import patterns
 from node.futures import LoopFuture, spawn
+from records.encoding import string_field
 from records.keys import is_name
 from records.record import NewTask, Record
 
@@ -142,14 +143,14 @@ async def _unmatched(call: Call, tasks: list[NewTask]) -> list[Condition]:
             if condition.kind in ON_COMMANDS and len(holders) < PATTERNS_MAX:
                 holders.setdefault(condition, task)
     records = call.core.queue.records
-    newest_first = reversed(records.by_age() if holders else [])
-    others: Iterator[NewTask | Record | None]
-    others = chain(tasks, map(records.get, newest_first))
-    for other in others:
+    keys = filter(records.__contains__, records.by_age()[::-1] if holders else [])
+    # Unpacking a record would take ten times as long.
+    stored = ((None, string_field(records.text(key), "c")) for key in keys)
+    for other, command in chain(((task, task.command) for task in tasks), stored):
         if not holders:
             break
         for condition, holder in list(holders.items()):
-            if other and other is not holder and _matches(condition, other.command):
+            if other is not holder and _matches(condition, command):
                 del holders[condition]
         await call.checkpoint()
     return list(holders)

@@ -17,6 +17,7 @@ Braces are never suspect if a backslash or a quote interrupts them: \\{x\\} or {
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Iterator, Sequence
 
 from commands.bash import known_programs, syntax
@@ -112,6 +113,35 @@ def check_keys(command: str, fields: Fields, columns: Sequence[str]) -> None:
         meant = _misspelt(key, columns) if may_compare else ""
         if key in stray or (meant and not (key in in_code and _is_code(key, rest))):
             raise UsageError(_unknown_key(stray.get(key, key), meant, fields, columns))
+
+
+def check_stems(command: str, fields: Fields, rows: Sequence[Sequence[str]]) -> None:
+    """Refuse a {.} that leaves nothing of a name such as .rc, and so names a folder."""
+    hidden = [row for row in rows if any("/." in "/" + value for value in row)]
+    for found in re.finditer(fields.pattern(), command) if hidden else ():
+        slot = fields.slot(found)
+        before = command[: found.start()].rstrip("'\"")[-1:]
+        after = command[found.end() :].lstrip("'\"")[:1]
+        if not slot.part.endswith(".") or after not in "/ \t\n;&|)`":
+            continue
+        whole = slot._replace(part="")
+        for row in hidden:
+            for value, stem in zip(*(fields.texts(x, 0, row) for x in (whole, slot))):
+                is_folder = stem.endswith("/") if stem else "/" in (before, after)
+                if is_folder and not value.endswith("/") and _does_more(command):
+                    raise UsageError(
+                        f"{found[0]} leaves nothing of the name {quoted(value)}, so it "
+                        "would stand for a whole folder. Leave that value out"
+                    )
+
+
+@lru_cache(maxsize=1)
+def _does_more(command: str) -> bool:
+    """Return whether a command does anything but print its arguments."""
+    return any(
+        simple.redirections or simple.words[0] not in known_programs.PRINTERS
+        for simple in _commands(command)
+    )
 
 
 def check_piece_command(command: str) -> None:

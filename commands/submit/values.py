@@ -27,7 +27,13 @@ from commands.port.call import Call
 from commands.port.caller import CallerUnable
 from commands.port.errors import UsageError, invalid_argument, reading_text
 from commands.port.wording import counted, quoted
-from commands.submit.braces import KEYED, check_keys, unusual_names, uses_positions
+from commands.submit.braces import (
+    KEYED,
+    check_keys,
+    check_stems,
+    unusual_names,
+    uses_positions,
+)
 from node import text
 from records.compat import NamedTuple
 from records.needs import File
@@ -92,6 +98,8 @@ async def read_values(call: Call, options: Options) -> Values:
         values = _without_appending(values)
     if size > 1:
         values = await call.parse_aside(values.command, partial(_grouped, values, size))
+    if options.verb == "map" and values.fields and ".}" in values.command:
+        await call.in_thread(check_stems, values.command, values.fields, values.rows)
     if "--tag" in options:
         await call.in_thread(_check_tags, values)
     return values

@@ -32,6 +32,8 @@ SAME = {
         "seq 2 >f; TOOL echo :::: f ::::+ f",
         "TOOL printf '[%s]' {} ::: '' a ::: b",
         "TOOL -n2 echo {/.} {#} ::: a/b.c .d e",
+        "TOOL basename {.}.x ::: d/.rc",
+        "TOOL basename out/{.} ::: .d/a.x .b.c",
         "TOOL echo </dev/null",
     ],
     "xargs": [
@@ -52,6 +54,9 @@ REFUSED = {
     "seq 2 | TOOL 'echo {= =}'": "use bash",
     "seq 2 | TOOL 'echo {==}'": "use bash",
     "seq 4 | TOOL -N2 'echo @{2}'": "may be a value",
+    "TOOL rm -rf out/{/.} ::: a.zip d/.rc": "whole folder",
+    "TOOL 'rm -r \"{.}\"; ls' ::: ./.rc": "whole folder",
+    "TOOL ls {2.}/x ::: a ::: .rc": "whole folder",
     "seq 2 | TOOL --skip echo": "tail -n +2",
     "TOOL --results out 'echo >{}.o' ::: a": "logs --csv JOB",
     "mkdir out; TOOL --results out/ 'echo >{}.o' ::: a": "--results 'out*'",

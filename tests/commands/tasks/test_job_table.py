@@ -150,3 +150,18 @@ def test_every_node_has_the_same_duration_also_after_a_restart(tmp_path):
         for node in cluster.nodes:
             (listed,) = json.loads(node.call("leoronic_jobs", "--json", "j"))
             assert listed["duration"] == job["duration"]
+
+
+def test_with_the_caller_off_a_job_ends_and_its_table_names_what_it_lacks(tmp_path):
+    with Cluster(2, first=63) as cluster:
+        first, second = cluster.nodes
+        words = "--name", "home", "--on", first.address, "seq", "--", "30000"
+        first.call("leoronic_map", *words, cwd=tmp_path)
+        first.call("leoronic_add", "--name", "later", "--at", "+1h", "true")
+        first.stop()
+        until("it has left", lambda: second.ready() == [second.address])
+        code, out, err = second.ask("logs", "--json", "home")
+        assert (code, json.loads(out)[0]["output"]) == (1, None) and b"30000" in err
+        before = time.time()
+        second.call("leoronic_cancel", "later")
+        assert job_of(second, "later")["finished"] >= before
