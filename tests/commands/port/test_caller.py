@@ -3,6 +3,7 @@
 import os
 import signal
 import subprocess
+import time
 
 import pytest
 
@@ -185,6 +186,25 @@ def test_ctrl_c_prints_the_nodes_note_and_leaves_no_trap(control):
     os.kill(script.pid, signal.SIGINT)
     assert script.communicate(timeout=PATIENCE_S)[0] == b"they continue\n"
     assert script.returncode == -signal.SIGINT
+
+
+@pytest.mark.medium
+def test_ctrl_c_is_not_lost_while_an_answer_is_printed(control):
+    control.answer = b"N they continue\nE waiting\n" + b"B x\n" * 5000
+    control.stays_open = True
+    for _ in range(100):  # The signal meets another command of the loop each time.
+        with subprocess.Popen(
+            [BASH, "-c", '. "$U"; leoronic_map x'],
+            env=environment(control.home),
+            stderr=subprocess.PIPE,
+        ) as script:
+            try:
+                assert script.stderr.readline() == b"waiting\n"
+                time.sleep(0.001)
+                script.send_signal(signal.SIGINT)
+                assert script.wait(PATIENCE_S) == -signal.SIGINT
+            finally:
+                script.kill()
 
 
 def test_the_note_is_not_printed_without_ctrl_c_and_the_users_trap_stays(control):
