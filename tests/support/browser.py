@@ -100,8 +100,10 @@ class Browser:
         return self.run("return document.body.innerText")
 
     def show(self, view, *texts):
-        """Go to a view; wait until it has these texts."""
+        """Go to a view; wait until it has replaced the last one, with these texts."""
         self.run("location.hash = arguments[0]", view)
+        drawn = "return document.querySelector('main').dataset.hash === location.hash"
+        until(view + " is drawn", lambda: self.run(drawn))
         until("%s in %s" % (texts, view), lambda: all(t in self.text() for t in texts))
 
     def click(self, text):

@@ -68,6 +68,7 @@ async function show() {
 	const began = performance.now();
 	let parts = null;
 	let problem = "";
+	const { hash } = location;
 	const [view, words] = route();
 	const subject = view === "job" || view === "task" ? `${view} ${words[0]}` : view;
 	try {
@@ -84,6 +85,7 @@ async function show() {
 	showTabs(view);
 	if (subject !== shownView) update(byId("main"), []);
 	shownView = subject;
+	byId("main").dataset.hash = hash; // Tests wait for it, since the last view stays until the answer is here.
 	if (parts) {
 		update(byId("main"), parts);
 		shownAt = Date.now();

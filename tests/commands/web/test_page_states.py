@@ -132,6 +132,8 @@ def test_retry_asks_after_a_success_and_old_tries_say_so(cluster, node, page, wi
 
 def test_a_cancelled_job_is_not_drawn_as_failed(node, page):
     node.call("leoronic_map", "--no-wait", "--name", "cut", "sleep", "--", "60", "61")
+    page.show("timeline")
+    until("both have started", lambda: page.run(COUNT, "a.run") == 2)
     page.show("job/cut", "2 running")
     until("2 s have passed", lambda: re.search(r"([2-9]|\d\d)s so far", page.text()))
     page.click("Delete")
@@ -223,9 +225,8 @@ def test_output_has_its_colours_and_is_followed(cluster, node, page):
     node.call("leoronic_cancel", task)
     shows(page, "cancelled")
     assert page.run(below) > 1000
-    page.show(
-        "tasks", "1 found"
-    )  # So many words would hold up the check of the layout.
+    # So many words would hold up the check of the layout.
+    page.show("tasks", "1 found")
 
 
 def test_all_images_of_a_job_are_shown(node, page, width, tmp_path):
@@ -258,9 +259,10 @@ def test_it_says_what_has_stopped_and_marks_what_is_old(tmp_path_factory, width)
         address = first.call("leoronic_web").strip()
         with browser_at(address, tmp_path_factory) as page:
             page.set_viewport(width)
-            first.call(
-                "leoronic_add", "--name", "far", "--on", second.address, "sleep 99"
-            )
+            line = cluster.ledger.task("far", gated=True)
+            first.call("leoronic_add", "--name", "far", "--on", second.address, line)
+            # A pause would requeue a run that is only being prepared.
+            until("it has started", cluster.ledger.running)
             page.show("job/far", "1 running")
             first.call("leoronic_pause", second.address)
             shows(page, "1 paused")
