@@ -40,6 +40,7 @@ class Updating:
 
     def __init__(self, owner: UpdateHost) -> None:
         self._owner = owner
+        self._is_leaving = False
         if update.is_trial():
             owner.core.executor.offer["draining"] = True
         leftovers = update.leftovers(owner.config.home)
@@ -52,7 +53,7 @@ class Updating:
 
         receiver = Receiver(self._owner.config, self._owner.loop, self._leave)
         answer = await receiver.serve(stream, action, ticket)
-        tasks = self._owner.core.executor.direct_tasks()
+        tasks = self._owner.core.executor.direct_tasks() if self._is_leaving else []
         return {**answer, "awaits": tasks[0].shown} if tasks else answer
 
     async def on_release_calls(self, stream: Stream) -> Fields:
@@ -61,6 +62,7 @@ class Updating:
         return {"ok": True}
 
     def _leave(self) -> None:
+        self._is_leaving = True
         self._owner.core.executor.offer["draining"] = True
         spawn(self._stop_when_free())
 

@@ -1,5 +1,6 @@
 """Runs in the real directory: when a job gets them, and that none is ever repeated."""
 
+import json
 import shlex
 
 import pytest
@@ -145,6 +146,12 @@ def test_an_update_waits_for_it(tmp_path):
             until grep -q "waiting for {task}" told; do sleep 0.1; done
             touch gate; wait $! && leoronic_wait {task} && cat log"""
         assert sh(node, script, timeout=200)[:2] == (0, "half\nwhole\n")
+
+
+def test_an_update_does_not_wait_for_a_node_that_need_not_restart(node):
+    start_gated(node)
+    statuses = json.loads(node.ask("_ask", "update_status")[1])
+    assert statuses == [{"ticket": "", "problem": ""}]
 
 
 # --- continuing a direct job ----------------------------------------------------------
