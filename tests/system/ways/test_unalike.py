@@ -121,9 +121,15 @@ def messages(err):
 def test_a_job_has_the_results_of_a_local_loop(cluster, name):
     case = CASES[name]
     programs = "" if case.message is None else "any"
-    rows = check_case(case, cluster.laptop, cluster.directory(), programs=programs)
+    is_shared = case.message == ""
+    if is_shared:  # The laptop could finish so short a job before the others begin.
+        cluster.laptop.call("leoronic_drain")
+    try:
+        rows = check_case(case, cluster.laptop, cluster.directory(), programs=programs)
+    finally:
+        cluster.laptop.call("leoronic_undrain")
     machines = {row["node"] for row in rows}
-    assert machines & OLD if case.message == "" else machines == {"laptop"}
+    assert machines <= OLD if is_shared else machines == {"laptop"}
 
 
 # --- programs -------------------------------------------------------------------------
