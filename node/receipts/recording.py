@@ -390,6 +390,19 @@ class Recorder:
             now = now._replace(proof=version.proof)
         return path, result._replace(version=now)
 
+    def _is_overtaken(self, path: str, version: FileVersion | None) -> bool:
+        """Return whether a direct run beside this one has noted a later version."""
+        if version is None or not self._began_ns:
+            return False
+        return any(
+            (each.line, each.added_ns) == (self._line, self._basis.added_ns)
+            and each.version is not None
+            # Appends within one tick of the clock differ only in size.
+            and (each.version.changed_ns, each.version.size)
+            > (version.changed_ns, version.size)
+            for each in self._store.writes_at(self._paths.real(path))
+        )
+
     def _note_writes(self) -> None:
         results = self.results
         added_ns = self._basis.added_ns
@@ -399,6 +412,7 @@ class Recorder:
                 LastWrite(self._line, added_ns, r.reading, r.version),
             )
             for path, r in results.items()
+            if not self._is_overtaken(path, r.version)
         )
         self._store.note_conversions(
             each._replace(
