@@ -392,11 +392,13 @@ class Recorder:
 
     def _is_overtaken(self, path: str, version: FileVersion | None) -> bool:
         """Return whether a direct run beside this one has noted a later version."""
-        if version is None or not self._began_ns:
+        if version is None or self._watch is None:
             return False
+        found = self._watch.before.get(path) or UNKNOWN  # when this run began
         return any(
             (each.line, each.added_ns) == (self._line, self._basis.added_ns)
             and each.version is not None
+            and each.version.stamp != found.stamp
             # Appends within one tick of the clock differ only in size.
             and (each.version.changed_ns, each.version.size)
             > (version.changed_ns, version.size)

@@ -5,24 +5,39 @@ from node.receipts.receipt_store import ReceiptStore
 from node.receipts.recording import Recorder, RunEnding
 
 
+def run_directly(store, path, mode, text):
+    """Begin a direct run that writes to a file, and return its recorder."""
+    ending = RunEnding("", "", text, 1, is_blind=True, is_direct=True)
+    disk = DiskLooks(str(path.parent), store)
+    recorder = Recorder(disk, None, ending._replace(named=[path.name]))
+    assert recorder.begin() == ""
+    with path.open(mode) as file:
+        file.write(text)
+    return recorder
+
+
+def test_of_runs_in_turn_the_last_counts_even_within_a_tick(tmp_path, monkeypatch):
+    def look_coarsely(disk, path, look=DiskLooks.look):
+        version = look(disk, path)
+        return version and version._replace(modified_ns=1, changed_ns=1)
+
+    monkeypatch.setattr(DiskLooks, "look", look_coarsely)
+    store, scratch = ReceiptStore(str(tmp_path / "receipts")), tmp_path / "scratch"
+    for text in "longer", "short":
+        run_directly(store, scratch, "w", text).end(True, {})
+    (noted,) = store.writes_at(str(scratch))
+    assert noted.version.size == len("short")
+
+
 def test_a_run_that_is_recorded_late_does_not_hide_a_later_write(tmp_path, monkeypatch):
     store, log = ReceiptStore(str(tmp_path / "receipts")), tmp_path / "log"
 
-    def append(task):
-        ending = RunEnding("", "", task, 1, is_blind=True, is_direct=True)
-        disk = DiskLooks(str(tmp_path), store)
-        recorder = Recorder(disk, None, ending._replace(named=["log"]))
-        assert recorder.begin() == ""
-        with log.open("a") as file:
-            file.write("line\n")
-        return recorder
-
     def overtake():
         monkeypatch.undo()
-        append("second").end(True, {})
+        run_directly(store, log, "a", "more\n").end(True, {})
         return store.together()
 
-    first = append("first")
+    first = run_directly(store, log, "a", "line\n")
     monkeypatch.setattr(store, "together", overtake)
     first.end(True, {})
     (noted,) = store.writes_at(str(log))
