@@ -42,12 +42,12 @@ from node.running.output_capture import PIPE_BYTES, OutputCapture, OutputStore
 from node.running.slots import InheritedState, Slot
 from node.running.storage_guard import StorageGuard
 from node.running.supervisor import Supervisor
-from node.runs.judging import PARENT_LOST, Judge, lost_output
+from node.runs.judging import PARENT_LOST, Judge, is_room_judged, lost_output
 from node.runs.local_runs import LocalRange, LocalRun, RunBatch
 from node.software import old_processor, system
 from node.software.equipping import Equipment, has_older_processor
 from records.compat import Protocol
-from records.ended import Ended, Lack
+from records.ended import OUT_OF_ROOM, Ended, Lack
 from records.features import level_of
 from records.keys import run_order
 from records.needs import Needs
@@ -287,11 +287,21 @@ class Sandbox:
         return batch.watch.void is not None
 
     def void_test(self, run_key: str) -> Callable[[], bool]:
-        """Return `is_void` for one run, in a form that also works after its end."""
-        watch = self.runs[run_key].watch
-        return lambda: (
-            self.is_void(run_key) if run_key in self.runs else watch.void is not None
-        )
+        """Return a test of whether a run is void, which also works after its end."""
+        batch = self.runs[run_key]
+
+        def is_void() -> bool:
+            if run_key not in self.runs:
+                return batch.watch.void is not None
+            _note_full_disk(batch)
+            return self.is_void(run_key)
+
+        return is_void
+
+    async def examine_room(self, batch: RunBatch) -> None:
+        """Void a run that is in progress, if the disk has been full."""
+        await self._storage_guard.examine(batch.room, is_doubtful=False)
+        _note_full_disk(batch)
 
     def live_output(self, run_key: str, which: str) -> bytes | str:
         """Return a run's "out" or "err" so far, or its file. KeyError: it has ended."""
@@ -552,6 +562,11 @@ class Sandbox:
         await changed.wait()
         for fd in pipes:
             self._loop.unwatch(fd)
+
+
+def _note_full_disk(batch: RunBatch) -> None:
+    if is_room_judged(batch) and batch.room.was_full(is_doubtful=False):
+        batch.watch.note(OUT_OF_ROOM, Lack.ROOM)
 
 
 def _needs_sigill_detector(needs: Needs) -> bool:

@@ -119,11 +119,6 @@ class Lack(Enum):
     ROOM = auto()  # room for its files
     DISK = auto()  # a disk of the caller's machine, which is away or full for now
     EFFECT = auto()  # an effect outside its results, which a sealed copy must not have
-    # Only a pool's monitor notices these.
-    PROGRAM = auto()
-    SHARING = auto()  # the very file that other calls change too
-    # The rights of a set-id program or of a debugger, which a monitor takes away.
-    RIGHTS = auto()
 
 
 class Void(NamedTuple):

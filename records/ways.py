@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from enum import Enum
 
+from records.ended import CauseKind, classify
 from records.needs import Needs
 from records.record import Detail, Record, Run
 from records.submitter import ANY, KEEP, MINE, NODE, REMOVE, Submitter
@@ -71,7 +72,7 @@ def needs_callers_programs(needs: Needs, submitter: Submitter) -> bool:
 def obstacle_to_direct(needs: Needs) -> str:
     """Say why a task must not run in the real directory, or return ''."""
     submitter = needs.submitter
-    if submitter is None or submitter.is_pool:
+    if submitter is None:
         return "it has no directory of its own"
     if submitter.is_nested:
         return "it was added inside a view"
@@ -87,13 +88,19 @@ def obstacle_to_direct(needs: Needs) -> str:
 def is_exact(needs: Needs) -> bool:
     """Return whether a task's changes must arrive as a local bash would make them.
 
-    For a pool, --no-send and the tasks of earlier formats, a delivery does what it can,
-    and reports the rest.
+    For --no-send and the tasks of earlier formats, a delivery does what it can, and
+    reports the rest.
     """
-    submitter = needs.submitter
-    if submitter is None or submitter.is_pool:
-        return False
-    return submitter.removals in (REMOVE, KEEP)
+    return needs.submitter is not None and needs.submitter.removals in (REMOVE, KEEP)
+
+
+def has_run_whole(needs: Needs, code: int, cause: str) -> bool:
+    """Return whether a run's changes count as those of a success.
+
+    They also do if a pool's task has ended well, and some of its calls have raised.
+    """
+    is_own = code == needs.own_failure and is_exact(needs)
+    return not code or (is_own and classify(cause) is not CauseKind.LEFT_WRITING)
 
 
 def removes_at_home(needs: Needs) -> bool:

@@ -41,9 +41,11 @@ from node.transfer.fetching import Transfers
 from node.view.caller.kept_versions import KeptVersions
 from records.compat import Protocol
 from records.ended import CauseKind, classify
-from records.record import Content, Record
+from records.needs import Needs
+from records.record import Content, Phase, Record, Run
 from records.submitter import DIRECTORY_NAME
 from records.ways import (
+    has_run_whole,
     is_exact,
     may_write_outside,
     obstacle_to_direct,
@@ -134,10 +136,10 @@ class ResultDeliveries:
 
     async def bring_interim(
         self, record: Record, run_key: str, node: str
-    ) -> tuple[Sequence[str], str] | None:
-        """Deliver what a run has written so far; return the paths and the report.
+    ) -> tuple[Sequence[str], DeliveryOutcome] | None:
+        """Deliver what a run has written so far; return the paths and the outcome.
 
-        If it returns None, these files arrive with the run's final result instead.
+        If it returns None, nothing has arrived, and the run's final result has them.
         """
         worker = self._owner.holders(record.runs[run_key].worker)[0]
         ask = partial(
@@ -153,7 +155,12 @@ class ResultDeliveries:
                 record, run_key, record.home.directory, overwrite=True, interim=results
             )
             name = f"{run_key} {os.urandom(8).hex()}"
-            origin = request.origin._replace(run=name, succeeded=True)
+            origin = request.origin._replace(
+                run=name,
+                key=name,
+                succeeded=True,
+                may_run_directly=_has_direct_way(record.needs),
+            )
             small = bytes.fromhex(captured["small"]) or None
             request = request._replace(origin=origin)
             outcome = await self._deliveries.attempt(node, request, small)
@@ -162,7 +169,8 @@ class ResultDeliveries:
         digests = [content.digest for content in results]
         # The files stay delivered even if the worker is lost before it is told.
         await ask(step="accept" if is_delivered else "drop", words=digests)
-        return (captured["paths"], outcome.text) if is_delivered else None
+        is_untouched = outcome.status in (DeliveryStatus.VOID, DeliveryStatus.LOST)
+        return None if is_untouched else (captured["paths"], outcome)
 
     async def fetch(self, record: Record, node: str, directory: str) -> DeliveryOutcome:
         """Put a task's result into a directory of a node, and overwrite nothing.
@@ -208,16 +216,16 @@ class ResultDeliveries:
         )
         mirror = removes_at_home(record.needs)
         is_barred = mirror and submitter is not None and submitter.reads_unkept_status
+        is_pool = submitter is not None and submitter.is_pool
         origin = Origin(
             run=run_key,
             task=record.root,
             key=record.key,
             task_order=record.order,
-            # A later task of a pool may replace an earlier one's results.
-            job="" if submitter and submitter.is_pool else record.label,
+            job="" if is_pool else record.label,  # A later call may replace a result.
             after=self._core().handed_on(record).roots,
             added_ns=int(record.added * 1e9),
-            succeeded=run.is_good,
+            succeeded=_is_whole(record, run),
             had_everything=has_inputs and "nospace" not in run.detail,
             mirror=mirror and not is_barred,
             is_mirror_barred=is_barred,
@@ -227,6 +235,7 @@ class ResultDeliveries:
             is_exact=is_exact(record.needs),
             may_run_directly=_may_run_directly(record, run_key),
             only_creates=_only_creates(record, run_key),
+            is_of_calls=is_pool and is_exact(record.needs),
             line=record.command,
             named=_named_paths(record),
             has_others=traces.has_unfinished(
@@ -306,8 +315,17 @@ def _may_run_directly(record: Record, run_key: str) -> bool:
     run = record.runs[run_key]
     if needs.submitter is None or not needs.submitter.may_repeat or record.brought:
         return False
-    is_repeatable = run.is_good and "connected" not in run.detail
-    return is_repeatable and is_exact(needs) and not obstacle_to_direct(needs)
+    is_repeatable = _is_whole(record, run) and "connected" not in run.detail
+    return is_repeatable and _has_direct_way(needs)
+
+
+def _has_direct_way(needs: Needs) -> bool:
+    return is_exact(needs) and not obstacle_to_direct(needs)
+
+
+def _is_whole(record: Record, run: Run) -> bool:
+    code, cause = run.detail.get("exit", -1), run.detail.get("cause", "")
+    return run.phase is Phase.ENDED and has_run_whole(record.needs, code, cause)
 
 
 def _only_creates(record: Record, run_key: str) -> bool:

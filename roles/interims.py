@@ -1,14 +1,16 @@
-"""The worker's side of interim results; see node/runs/interim.py."""
+"""What a pool asks of the node on which one of its tasks is running."""
 
 from __future__ import annotations
 
 from typing import Callable, Sequence, TypeVar
 
 from net import Fields
+from node.running.interfaces import AS_GIVEN, WriteReport
 from node.runs.dummy_way import DummyWay
 from node.runs.interim import Interim
 from node.runs.plain_way import PlainWay
 from node.runs.view_way import ViewWay
+from records.ended import Lack
 from sandbox import Sandbox
 
 T = TypeVar("T")
@@ -19,10 +21,25 @@ async def answer(
 ) -> Fields:
     """Take one step for a run that is in progress.
 
-    "capture" stores what is new. "accept" or "drop" follows, with the digests of that.
-    "given" has the paths of the script's files that the run has put into its workspace.
+    For interim results (node/runs/interim.py), "capture" stores what is new. "accept"
+    or "drop" follows, with the digests of that. The run itself takes the other steps:
+
+    given   These paths now have the script's versions.
+    wrote   It has only appended to each +PATH, and has updated each =PATH.
+    void    It lacks something. The words are the name of a Lack, and the reason.
     """
-    way = sandbox.runs[run].way
+    batch = sandbox.runs[run]
+    if step == "void":
+        batch.watch.note(words[1], Lack[words[0]])
+        return {"ok": True}
+    if step == "wrote":
+        appended = {word[1:]: AS_GIVEN for word in words if word[0] == "+"}
+        updated = {word[1:] for word in words if word[0] == "="}
+        batch.run.writes = WriteReport(appended, updated)
+        return {"ok": True}
+    if step == "capture":
+        await sandbox.examine_room(batch)
+    way = batch.way
     if not isinstance(way, (PlainWay, DummyWay, ViewWay)) or sandbox.is_void(run):
         raise ValueError("the run has no results")
     files = way.live_files()
@@ -36,7 +53,7 @@ async def answer(
             raise OSError("no thread can be started") from None
 
     if step == "capture":
-        result, paths = await in_thread(interim.capture)
+        result, paths = await in_thread(lambda: interim.capture(batch.run.writes))
         return {
             "manifest": (result.size, result.digest),
             "large": [(file.size, file.digest) for file in result.large],

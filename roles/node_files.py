@@ -268,7 +268,7 @@ class NodeFiles:
 
     async def bring_interim(
         self, record: Record, run_key: str, node: str
-    ) -> tuple[Sequence[str], str] | None:
+    ) -> tuple[Sequence[str], DeliveryOutcome] | None:
         """Deliver what a run has written so far; see ResultDeliveries."""
         return await self.deliveries().bring_interim(record, run_key, node)
 

@@ -291,6 +291,8 @@ class Avoidances:
             for blame, finding in findings.avoided.items()
             # Its advice to add --direct could be wrong for the other cause.
             if not (blame == COPY_AT_HOME and INDIRECT in findings.avoided)
+            # A pool says that itself.
+            if blame != INDIRECT or self._call.terms.has_command_line
         ]
         for text in list(dict.fromkeys(texts))[:CAUSES_SHOWN]:
             self._call.err(text)

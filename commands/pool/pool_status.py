@@ -14,6 +14,7 @@ from commands.machines.nodes import node_rows
 from commands.pool.pool_add import calls_of
 from commands.port.call import ANY_NUMBER, Call
 from records.compat import NamedTuple
+from records.ended import OUT_OF_ROOM
 from records.record import LIVING, NO_EVIDENCE, UNFINISHED, Phase, Record, Run, State
 from records.ways import needs_callers_programs
 
@@ -27,6 +28,7 @@ EXPLAINED_MAX = 20  # of the waiting tasks, how many are checked for being impos
 LATER_FIELDS = {
     "voids": "void",
     "blames": "blame",
+    "connected": "has_connected",
     "resting": "is_resting",
     "places": "node",
 }
@@ -45,6 +47,7 @@ class TaskStatusRow(NamedTuple):
     is_paused: bool
     void: tuple[str, str] | None  # why a run was, and the dummy that it opened
     blame: str  # of that run
+    has_connected: bool  # That run has.
     is_resting: bool  # It runs at home, and hardly uses the processor.
     node: str  # the name of the node that it has been given to
 
@@ -161,7 +164,8 @@ def _status(
         worker.resting
     )
     blame = _blame_for(record, voided) if voided else ""
-    later = void, blame, is_resting, worker.name if worker else ""
+    has_connected = voided is not None and "connected" in voided.detail
+    later = void, blame, has_connected, is_resting, worker.name if worker else ""
     return TaskStatusRow(
         name, state, "", is_lost, obstacle, rival, must_leave, is_paused, *later
     )
@@ -170,6 +174,8 @@ def _status(
 def _blame_for(record: Record, run: Run) -> str:
     """Return what a void run has blamed; its node's name if that is of no more use."""
     needs = record.needs
+    if run.evidence.void.startswith(OUT_OF_ROOM):
+        return OUT_OF_ROOM
     lacks_programs = run.evidence.blame.startswith(full_view_on(""))
     if lacks_programs and needs.submitter:
         if needs_callers_programs(needs, needs.submitter):

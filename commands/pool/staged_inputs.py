@@ -24,10 +24,11 @@ from leoronic.shared.privacy import Consent, PrivacyFilter, credentials_around
 from leoronic.shared.tree import Outside, Tree, join, real_path
 from node.contents import sqlite_files
 from node.software import exported
-from node.view.caller.indexing import Claims
+from node.store.home_variables import HomeVariables
+from node.view.caller.indexing import Claims, signing_key
 from node.workspace.run_directory import POOL_COPIES
 from node.workspace.snapshot import Snapshot
-from records.submitter import MISSES_MAX
+from records.submitter import IF_ASKED, MISSES_MAX, REMOVE
 
 
 def store_staged(site: WorkSite, fields: Json) -> Iterator[Json]:
@@ -104,11 +105,14 @@ def _survey(
     handover: PoolHandover,
     sent: set[str],
 ) -> Survey:
-    shell = Shell(exported.travelling(handover.variables))
+    screened = exported.screen(handover.variables)
+    staying = HomeVariables(site.state).keep(screened.staying, signing_key(site.state))
+    shell = Shell(screened.travelling, staying=staying)
     survey = Surveyor(site, tree, shell, request.variables, ()).survey((), Code(), True)
     submitter = survey.submitter._replace(
         serves_views=handover.uses_views,
         is_pool=True,
+        removals=REMOVE if handover.is_exact else IF_ASKED,
         usage=usage_of_pool(site, request.staged),
         wants_trace=handover.outlives_script,
         is_plain_at_home=handover.is_plain_at_home,

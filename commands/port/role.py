@@ -33,7 +33,7 @@ class FileRequests(Protocol):
 
     async def bring_interim(
         self, record: Record, run_key: str, node: str
-    ) -> tuple[Sequence[str], str] | None:
+    ) -> tuple[Sequence[str], DeliveryOutcome] | None:
         """Deliver what a run has written so far; see ResultDeliveries."""
 
     async def has_mounted(self) -> bool:

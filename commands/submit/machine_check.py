@@ -32,6 +32,7 @@ from records.record import Record
 from records.submitter import (
     ANY,
     COMPILER,
+    IF_ASKED,
     IN_TURN,
     MINE,
     USUAL,
@@ -190,7 +191,7 @@ async def settle(
         may_repeat=wishes.may_repeat,
         direct=wishes.direct,
         direct_seen=wishes.direct_seen,
-        removals=wishes.removals,
+        removals=IF_ASKED if survey.submitter.removals == IF_ASKED else wishes.removals,
         reads_unkept_status=bool(survey.unkept_status),
     )
     await unknown_program.refuse_functions(call, map(shown_requirement, survey.absent))

@@ -210,7 +210,8 @@ def _submitter_from_options(
     call: Call, options: Options, needs: Needs, programs: str
 ) -> Submitter:
     """Return the part of the tasks' submitter that the options decide."""
-    usual = IF_ASKED if "--no-send" in options else REMOVE
+    has_files = "--no-send" not in options or "--staged" in options
+    usual = REMOVE if has_files else IF_ASKED
     return Submitter(
         programs=programs,
         is_for_one_machine=machine_check.is_for_one_machine(call.core, needs),

@@ -16,7 +16,7 @@ an input or an earlier delivery, and the task     replaced
 anything else                                     replaced; kept as NAME.~1~
 
 A task along --after is not "another task". A run that may not be repeated is not void;
-both versions then stay too.
+both versions then stay too. For a pool's calls, every change by others makes it void.
 
 Where the caller's directory has a symbolic link to a directory, the task saw a real
 directory. A program may have entered it that would not have followed the link. So a
@@ -66,6 +66,7 @@ class Origin(NamedTuple):
     is_exact: bool = False  # see records/ways.py
     may_run_directly: bool = False  # instead, if this result cannot arrive whole
     only_creates: bool = False  # It has failed, so it changes no file that exists.
+    is_of_calls: bool = False  # of a pool, which may share any file with its script
 
 
 class Occupant(NamedTuple):
@@ -123,7 +124,8 @@ def decide(
     is_equal = occupant.version == entry.version
     if occupant.is_behind_link and entry.reach is Reach.UNLIKELY:
         return Action.REFRESH if is_equal else Action.YIELD_AT_LINK
-    is_empty = entry.kind is Kind.LINK or entry.size == 0
+    is_claim = origin.is_of_calls and entry.writing is Writing.UPDATE
+    is_empty = entry.kind is Kind.LINK or (entry.size == 0 and not is_claim)
     if is_equal and (entry.base == entry.version or is_empty):
         return Action.REFRESH
     conflict = _conflict(entry, occupant, origin)
@@ -138,8 +140,12 @@ def decide(
     is_scratch = entry.writing is Writing.PLAIN and is_within_any(entry.path, SCRATCH)
     if conflict is Action.YIELD_TO_TASK and is_scratch:
         return Action.REPLACE
+    if origin.is_of_calls and (conflict or entry.base not in ("", occupant.version)):
+        return Action.YIELD_TO_UPDATE
     if conflict or is_equal:
         return conflict or Action.REFRESH
+    if origin.is_of_calls and entry.base and is_trusted:
+        return Action.REPLACE  # It had the current version.
     return _replacement(entry, occupant, is_trusted)
 
 

@@ -55,7 +55,11 @@ class Removals:
         """Before anything is placed: raise RunIsVoid if a direct run does better."""
         arrival = self._arrival
         full, status = self._find(entry)
-        if status is None or not (arrival.origin.mirror and arrival.is_trusted):
+        if not (arrival.origin.mirror and arrival.is_trusted):
+            return
+        if status is None:
+            if arrival.origin.is_of_calls and not os.path.lexists(full):
+                raise arrival.void_for(Action.YIELD_TO_UPDATE, entry)  # as in a queue
             return
         if full != arrival.at(entry.path) and entry.reach is not Reach.NAMED:
             raise arrival.void_for(Action.YIELD_AT_LINK, entry)

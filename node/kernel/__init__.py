@@ -15,6 +15,7 @@ No other module of a node uses ctypes or ioctl.
     mounts           the mounted file systems, and where they come from
     namespaces     * entering namespaces, and mounting a view in them
     parent         * the program that starts each task's bash
+    pool_filter    * the part of copy_filter that a pool's task gets
     process_memory * reading another process's memory
     processes        finding, measuring and signalling the processes of tasks
     question_filter* asking the node about a task's connections and locks

@@ -82,19 +82,21 @@ class CopyQuestioner(Questioner):
     If it `holds_starts`, its thread must be able to run while a program is started.
     """
 
+    calls: Sequence[str] = IN_A_COPY
+    starts: Sequence[str] = STARTING
     holds_starts = False
 
     def _listen(self) -> None:
         if not _may_observe():
             return
         try:
-            self._fd = listen(rules_for(IN_A_COPY) + ALLOW_ALL)
+            self._fd = listen(rules_for(self.calls) + ALLOW_ALL)
         except OSError as error:
             if error.errno != errno.EACCES:
                 raise
             _give_up_rights()
-            self._fd = listen(rules_for((*IN_A_COPY, *STARTING)) + ALLOW_ALL)
-            self.holds_starts = True
+            self._fd = listen(rules_for((*self.calls, *self.starts)) + ALLOW_ALL)
+            self.holds_starts = bool(self.starts)
 
     def _question(
         self, name: str, pid: int, is_wide: bool, words: Sequence[int]

@@ -63,7 +63,7 @@ class SlotBinding(NamedTuple):
     """What a slot can never undo once it has entered a view, or got a filter."""
 
     server: int = 0  # the pid of the view server whose user namespace it has joined
-    has_filter: bool = False
+    filter: str = ""  # the name of its module
     is_sealed: bool = False  # A sealed slot is not used again.
 
 
@@ -77,7 +77,7 @@ class ViewEntry(NamedTuple):
     server: int  # the pid of the view's server
     scratch: str  # the directory in which the steps begin
     steps: list[list[str]]
-    overlays: list[str]  # their final mount points; empty if renames are not filtered
+    overlays: list[str]  # their final mount points; empty if it gets no filter
     watched: list[str]  # the folders in which it is noticed that a file is opened
     way: Way
     undoing: Undoing  # used if further tasks follow
@@ -126,8 +126,14 @@ class PreparedRun(NamedTuple):
         """The binding that a slot has once it has started this run."""
         view = self.view
         if view is None:
-            return SlotBinding(has_filter=bool(self.copy_filter))
-        return SlotBinding(view.server, bool(view.overlays), view.sealing is not None)
+            return SlotBinding(
+                filter=self.copy_filter[-1][0] if self.copy_filter else ""
+            )
+        name = view.sources[-1][0] if view.overlays else ""
+        return SlotBinding(view.server, name, view.sealing is not None)
+
+
+AS_GIVEN = -1, -1  # in place of a size and a time, for a file that has only grown
 
 
 class WriteReport(NamedTuple):

@@ -17,11 +17,14 @@ import conditions
 from node.contents import sqlite_files
 from node.contents.manifest import Entry, Kind
 from node.contents.repositories import root_of
+from node.running.interfaces import WriteReport
 from node.runs.live_files import LiveFiles, OutsidePart
 from node.view.writes.upper_layers import UpperLayer
 from node.workspace.changes import Changes
 from node.workspace.result_capture import CapturedResult
 from node.workspace.workspace import WorkspaceDirectory
+from node.workspace.writing import with_writing
+from records.ways import is_exact
 
 
 class Interim:
@@ -35,7 +38,7 @@ class Interim:
         self._workspace = files.directory.slot.workspace
         files.directory.has_interims = True
 
-    def capture(self) -> tuple[CapturedResult, list[str]]:
+    def capture(self, writes: WriteReport | None) -> tuple[CapturedResult, list[str]]:
         """Store what is new, and return it with its paths."""
         directory = self._files.directory
         outside = self._files.outside
@@ -51,6 +54,12 @@ class Interim:
         if changes.problems or any(root_of(entry.path) for entry in changes.entries):
             raise ValueError("a repository or an unreadable file has changed")
         patterns = conditions.split_list(directory.record.needs.results or "")
+        if is_exact(directory.record.needs) and capture.first_unkept(changes, patterns):
+            raise ValueError("it has made what no result can have")
+        if writes is not None:
+            top = self._files.top or os.path.realpath(self._workspace.path)
+            layer = outside.workspace if outside else None
+            changes = with_writing(changes, writes, top, self._workspace, layer)
         notes = directory.notes
         directory.notes = []
         result = (
@@ -88,7 +97,10 @@ class Interim:
 def _outside(
     outside: OutsidePart, inside: WorkspaceDirectory, has_removed: bool
 ) -> list[Entry]:
-    changes, dropped, void = outside.files.read(outside.scope, inside, False, True)
+    job = outside.job
+    changes, dropped, void = outside.files.read(
+        job.index.scope, inside, job.is_local, True
+    )
     if void is not None:
         raise ValueError(void.what)
     if dropped and has_removed:  # A removal must not take the only copy.

@@ -24,6 +24,7 @@ from records.compat import NamedTuple
 from records.ended import DELETED, LEFT_WRITING, OUT_OF_ROOM, Ended, Lack, Void
 from records.record import Content, Record
 from records.units import format_size
+from records.ways import has_run_whole, is_exact
 
 PARENT_LOST = "the parent process of its range has ended"
 
@@ -65,7 +66,7 @@ class Judge:
             endings.append(await self._last_ending(batch, last))
         if not endings:
             return
-        if _is_room_judged(batch.run.record):
+        if is_room_judged(batch):
             is_doubtful = any(ending.files.is_doubtful for ending in endings)
             await self._guard.examine(batch.room, is_doubtful)
             endings = [await self._with_room(batch, ending) for ending in endings]
@@ -140,7 +141,7 @@ class Judge:
             notes=notes,
             unrenamed=execution.unrenamed,
             unlinked=execution.unlinked,
-            writes=execution.writes.get(len(execution.quick_ends)),
+            writes=execution.writes.get(len(execution.quick_ends), run.writes),
             reads=execution.reads.get(len(execution.quick_ends), {}),
             sign=execution.sign,
             may_lack_a_rename=execution.may_lack_a_rename,
@@ -153,8 +154,9 @@ class Judge:
         # The executor accepts a success that was quicker than the order to stop.
         is_wanted = ended.void is None and not (is_requeued and ended.exit)
         errors = run.capture.errors.size > 0
+        is_whole = has_run_whole(run.record.needs, ended.exit, ended.cause)
         return FinishedRun(
-            run.key, run.record, not ended.exit, errors, ended.at, ended.took, is_wanted
+            run.key, run.record, is_whole, errors, ended.at, ended.took, is_wanted
         )
 
     async def _with_room(self, batch: RunBatch, ending: EndingRun) -> EndingRun:
@@ -279,10 +281,12 @@ def _with_evidence(ended: Ended, collected: CollectedRun) -> Ended:
     )
 
 
-def _is_room_judged(record: Record) -> bool:
-    """Return whether a full disk voids a task's runs. Others cannot be undone."""
-    submitter = record.needs.submitter
-    return record.needs.has_workspace and not (submitter and submitter.is_pool)
+def is_room_judged(batch: RunBatch) -> bool:
+    """Return whether a full disk voids a batch's runs. Others cannot be undone."""
+    needs = batch.run.record.needs
+    if needs.submitter and needs.submitter.is_pool:
+        return is_exact(needs) and not (batch.task and batch.task.is_direct)
+    return needs.has_workspace
 
 
 def _has_cut_work(execution: Execution, record: Record, code: int) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Sequence
 
-from node.view.directory_index import Scope
+from node.view.worker.known_jobs import KnownJob
 from node.view.writes.outside_files import OutsideFiles
 from node.workspace.run_directory import RunDirectory
 from node.workspace.workspace import WorkspaceDirectory
@@ -16,12 +16,13 @@ class OutsidePart(NamedTuple):
 
     files: OutsideFiles
     workspace: WorkspaceDirectory
-    scope: Scope
+    job: KnownJob
 
 
 class LiveFiles(NamedTuple):
     """The files of a run that is in progress."""
 
     directory: RunDirectory
+    top: str = ""  # the path of its view of the directory
     lowers: Sequence[str] = ()  # of its view of the directory
     outside: OutsidePart | None = None

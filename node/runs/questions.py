@@ -46,7 +46,7 @@ from node.view.worker.known_jobs import KnownJob
 from records.compat import NamedTuple
 from records.ended import OUT_OF_ROOM, Lack, Void
 from records.record import Record
-from records.ways import Way, asks_for_nodes_programs
+from records.ways import Way, asks_for_nodes_programs, is_exact
 
 PROCEED = 0
 CHECKED_MAX = 1000  # files in one request
@@ -61,6 +61,7 @@ FILTER = program.modules_of(
     "node/kernel/question_filter.py",
 )
 COPY_FILTER = [*FILTER, *program.modules_of("node/kernel/copy_filter.py")]
+POOL_FILTER = [*COPY_FILTER, *program.modules_of("node/kernel/pool_filter.py")]
 
 
 class LocalServer(NamedTuple):
@@ -101,18 +102,23 @@ class Questions:
     def in_copy(self, task: PreparedRun, is_untrusted: bool) -> PreparedRun:
         """Return a run in a copy with a filter, unless that would take its rights.
 
-        A pool's call has its own monitor, and an untrusted node cannot ask the caller.
+        An untrusted node cannot ask the caller.
         """
         submitter = self._record.needs.submitter
         voids = (run.evidence.void for run in self._record.runs.values())
         self._job.runs_set_id |= any(each.startswith(RUNS_SET_ID) for each in voids)
-        if submitter is None or submitter.is_pool:
+        if submitter is None:
+            return task
+        if submitter.is_pool and (
+            self._job.is_local or not is_exact(self._record.needs)
+        ):
             return task
         if submitter.calls_set_id or self._job.runs_set_id:
             return task
         self._workspace = task.directory
         self._keeps_servers |= is_untrusted
-        return task._replace(copy_filter=COPY_FILTER, observer=self)
+        modules = POOL_FILTER if submitter.is_pool else COPY_FILTER
+        return task._replace(copy_filter=modules, observer=self)
 
     def take(self, question: CallQuestion) -> None:
         """Answer a question, or close it once its run is void."""

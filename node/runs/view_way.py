@@ -29,7 +29,7 @@ from node.runs.input_layers import InputLayers, folders_of, may_follow
 from node.runs.lacks import EARLIER_RESULTS, await_outside, misses_of
 from node.runs.lent_inputs import LentInputs
 from node.runs.live_files import LiveFiles, OutsidePart
-from node.runs.questions import FILTER, Questions
+from node.runs.questions import FILTER, POOL_FILTER, Questions
 from node.runs.sealing import sealing_for
 from node.runs.view_session import ViewReport, ViewSession
 from node.view.directory_index import Scope
@@ -62,7 +62,7 @@ LENT_FROM = 200
 WATCHED_MAX = 1000  # folders of inputs; an old kernel allows a user 8,192 watches
 
 # The code that a task's parent process needs to mount the view, and to reset it.
-SOURCES = program.modules_of("node/kernel/namespaces.py") + FILTER
+MOUNTING = program.modules_of("node/kernel/namespaces.py")
 UNDOING = program.source_of("node/view/writes/undoing.py")
 
 
@@ -261,13 +261,14 @@ class ViewWay:
         top = session.job.index.scope.directory
         watched = [child_of(top, folder) for folder in self._input_folders]
         watched += plan["watched"]
+        modules = FILTER
         if submitter and submitter.is_pool:
-            overlays = []  # The rename filter would hide renames from its monitor.
-            watched = []
+            modules, watched = POOL_FILTER, []
+            overlays *= is_exact(self._record.needs)  # Its monitor may predate that.
         else:
             session.on_opened = questions.on_opened
         return ViewEntry(
-            SOURCES,
+            MOUNTING + modules,
             session.server.pid,
             slot.folder,
             steps,
@@ -316,9 +317,10 @@ class ViewWay:
     def live_files(self) -> LiveFiles:
         """Return where the run's files are while it is in progress."""
         layer = self._outside.workspace
-        scope = self._session.job.index.scope
-        outside = OutsidePart(self._outside, layer, scope) if layer else None
-        return LiveFiles(self._directory, self._lowers, outside)
+        job = self._session.job
+        outside = OutsidePart(self._outside, layer, job) if layer else None
+        top = job.index.scope.directory
+        return LiveFiles(self._directory, top, self._lowers, outside)
 
     async def collect(self, runs: Sequence[FinishedRun]) -> Sequence[CollectedRun]:
         """Await the last denials, capture the results, and perhaps start a trace."""

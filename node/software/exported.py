@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import Mapping
 
-from node.software.secret_variables import Secrets, looks_secret
+from leoronic.shared.secret_variables import GIT_KEY, secret_names
 from node.store.home_variables import Staying
 from records.compat import NamedTuple
 
@@ -29,10 +29,6 @@ _OF_A_LOGIN = re.compile(
     # A prompt hook saves the environment in these, in order to restore it after a `cd`.
     r"|DIRENV_(?:DIFF|WATCHES)|__(?:MISE|RTX)_(?:DIFF|SESSION|WATCH)|__shadowenv_data"
 )
-# Without these no task would work, even if a password happens to be the user's name.
-_ESSENTIAL = frozenset(["PATH", "HOME", "USER", "LOGNAME"])
-_GIT_KEY = re.compile(r"GIT_CONFIG_KEY_\d+")
-_GIT_PARAMETER = re.compile(r"'([^'=]+)'?='?([^']*)")  # as `git -c` exports them
 UNUSED_GIT_KEY = "leoronic.withheld"
 
 
@@ -53,52 +49,19 @@ def screen(exported: Mapping[str, str]) -> Screened:
         if not (name in settings or _OF_A_BASH.fullmatch(name))
     }
     general = [name for name in wanted if not _OF_A_LOGIN.fullmatch(name)]
-    secrets = {name: wanted[name] for name in general if _is_secret(name, wanted)}
-    found_in = Secrets(secrets).found_in
-    variables = {}
-    for name in general:
-        if name in secrets or (name not in _ESSENTIAL and found_in(wanted[name])):
-            secrets[name] = wanted[name]
-        else:
-            variables[name] = wanted[name]
+    secrets = secret_names({name: wanted[name] for name in general})
+    variables = {name: wanted[name] for name in general if name not in secrets}
     _complete_git_settings(variables, exported)
     staying = {n: value for n, value in wanted.items() if variables.get(n) != value}
     _adapt_to_task(variables, exported)
     return Screened(variables, Staying(staying, sorted(secrets)), settings)
 
 
-def travelling(exported: Mapping[str, str]) -> Mapping[str, str]:
-    """Return the variables that may be stored in the queue and given to any task."""
-    return screen(exported).travelling
-
-
-def _is_secret(name: str, exported: Mapping[str, str]) -> bool:
-    """Return whether an exported variable holds a secret.
-
-    A setting of git is judged by its own name, not by that of its variable.
-    """
-    value = exported[name]
-    key = name.replace("_VALUE_", "_KEY_")
-    if _GIT_KEY.fullmatch(name):
-        return looks_secret("", value)
-    if _GIT_KEY.fullmatch(key):
-        return _is_secret_setting(exported.get(key, ""), value)
-    settings = _GIT_PARAMETER.findall(value) if name == "GIT_CONFIG_PARAMETERS" else []
-    return looks_secret(name, value) or any(_is_secret_setting(*s) for s in settings)
-
-
-def _is_secret_setting(key: str, value: str) -> bool:
-    name = key.rpartition(".")[2].lower()
-    if name == "signingkey":  # It only says which key to use.
-        return looks_secret("", value)
-    return name == "extraheader" or looks_secret(name, value)
-
-
 def _complete_git_settings(
     variables: dict[str, str], exported: Mapping[str, str]
 ) -> None:
     """Git fails if a numbered key or value is missing, so each gets a placeholder."""
-    for key in filter(_GIT_KEY.fullmatch, exported):
+    for key in filter(GIT_KEY.fullmatch, exported):
         value = key.replace("_KEY_", "_VALUE_")
         variables.setdefault(key, UNUSED_GIT_KEY)
         if value in exported and value not in variables:

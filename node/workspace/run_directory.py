@@ -8,7 +8,7 @@ from functools import partial
 from typing import Callable, Iterable, Sequence, TypeVar
 
 import conditions
-from leoronic.shared.handover import WAY_VARIABLE
+from leoronic.shared.handover import WAY_VARIABLE, WHOLE_AT_HOME
 from leoronic.shared.tree import as_task_sees
 from node.contents.content_store import ContentStore
 from node.contents.delivery_notes import listed
@@ -36,8 +36,10 @@ from records.submitter import NEARBY_NAME
 from records.ways import (
     Way,
     asks_for_nodes_programs,
+    has_whole_tree,
     is_exact,
     needs_callers_programs,
+    obstacle_to_direct,
     removes_at_home,
 )
 
@@ -60,6 +62,17 @@ def _stands_in(needs: Needs, files: RunFiles) -> bool:
     if submitter.node == files.node:
         return not asks_for_nodes_programs(needs, submitter)
     return submitter.site == files.site and needs_callers_programs(needs, submitter)
+
+
+def _way_for_pool(run: GrantedRun, way: Way, files: RunFiles) -> str:
+    """Return WAY_VARIABLE. A copy at home only brings the program for a direct run."""
+    needs = run.record.needs
+    submitter = needs.submitter
+    if way is Way.LOCAL and has_whole_tree(needs, run.record.runs[run.key]):
+        return WHOLE_AT_HOME
+    is_at_home = submitter is not None and submitter.is_at(files.node, files.site)
+    is_direct = is_at_home and is_exact(needs) and not obstacle_to_direct(needs)
+    return (Way.DIRECT if way is Way.PLAIN and is_direct else way).value
 
 
 def started_in(directory: str, record: Record, contents: ContentStore) -> PreparedRun:
@@ -89,7 +102,8 @@ class RunDirectory:
         self._top = ""  # where the task sees the workspace
         self._inputs: list[list[str]] = []  # see PreparedRun
         submitter = run.record.needs.submitter
-        self._monitors_itself = submitter is not None and submitter.is_pool
+        is_pool = submitter is not None and submitter.is_pool
+        self._pools_way = _way_for_pool(run, way, self.files) if is_pool else ""
         self._stands_in = way is Way.PLAIN and _stands_in(run.record.needs, self.files)
         self._name = run_name(run.key)
         self._caller = partial(run.record.caller_for, run.key)
@@ -98,7 +112,7 @@ class RunDirectory:
         if way is not Way.PLAIN:
             self._kind = way.value
             self._inner = VIEWS_INNER
-        elif self._monitors_itself or self._stands_in:
+        elif is_pool or self._stands_in:
             # With private folders above it, a use of ".." can be noticed, and a write
             # there harms none of the node's files.
             path = os.path.normpath("/" + as_task_sees(run.record.home.directory))
@@ -280,12 +294,13 @@ class RunDirectory:
         workspace = self.slot.workspace
         task = started_in(workspace.path, self.record, self.files.contents)
         variables = dict(task.variables)
-        if self._monitors_itself:
-            variables[WAY_VARIABLE] = self._way.value
+        if self._pools_way:
+            variables[WAY_VARIABLE] = self._pools_way
         own = f"/{os.path.basename(self.slot.folder)}/"
         return task._replace(
             variables=variables,
             inputs=self._inputs,
+            is_direct=self._pools_way == Way.DIRECT,
             stray_path=self._stray_path,
             is_result=lambda path: own in path and not is_cache(path),
         )

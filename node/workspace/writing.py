@@ -11,7 +11,7 @@ from typing import Mapping
 
 from node.contents.manifest import Entry, Kind, Writing
 from node.contents.repositories import root_of
-from node.running.interfaces import WriteReport
+from node.running.interfaces import AS_GIVEN, WriteReport
 from node.workspace.changes import Changes
 from node.workspace.workspace import WorkspaceDirectory
 
@@ -34,7 +34,7 @@ def with_writing(
             given = workspace.placed.get(path) or workspace.beneath.get(path)
             look = given and (given.signature.size, given.signature.modified_ns)
             size = look[0] if look else 0
-            if report.appended[seen] == look and size <= entry.size:
+            if report.appended[seen] in (look, AS_GIVEN) and size <= entry.size:
                 return entry._replace(writing=Writing.APPEND, added_from=size)
         is_update = seen in report.updated
         return entry._replace(writing=Writing.UPDATE if is_update else Writing.PLAIN)

@@ -9,11 +9,13 @@ from concurrent import futures
 from concurrent.futures.process import BrokenProcessPool
 from typing import TYPE_CHECKING, Callable, Iterable, NamedTuple, TextIO
 
-from .inputs.call_files import LikelyFiles, Manners
-from .messages import Request, Result
+from .inputs.call_files import LikelyFiles
+from .messages import Need, Request, Result
 from .pickling.uses import Blob
 
 if TYPE_CHECKING:
+    from .pool.forks import Template
+
     BaseFuture = futures.Future[object]
 else:
     BaseFuture = futures.Future
@@ -38,6 +40,8 @@ class Captured(NamedTuple):
     blobs: dict[str, Blob]
     needs: str  # equal for calls that the same nodes can run
     files: LikelyFiles
+    need: tuple[Need, str] | None = None  # that is known at submit, with its reason
+    template: Template | None = None  # of the forks that can run it
 
 
 class Future(BaseFuture):
@@ -49,6 +53,8 @@ class Future(BaseFuture):
         self.name = captured.name
         self.needs = captured.needs
         self.files = captured.files
+        self.need = captured.need
+        self.template = captured.template
         self.request = captured.request
         self.blobs = captured.blobs
         self.submitted_at = time.monotonic()
@@ -60,7 +66,7 @@ class Future(BaseFuture):
         self.losses = 0  # how often a node was lost while running it
         self.failures = 0  # on warm workers, for the option `retries`
         self.avoids: tuple[str, ...] = ()  # the nodes of those failures
-        self.manners: Manners = frozenset()  # that its earlier runs have called for
+        self.uses_nodes_programs = False  # It has failed with those of the script.
         self.first_failure: Result | None = None  # counts if no node does better
         self._withdraw = withdraw
 

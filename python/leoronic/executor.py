@@ -11,15 +11,18 @@ import time
 import weakref
 from collections import deque
 from concurrent import futures
+from functools import partial
 from html import escape
 from typing import Callable, Dict, Iterable, Iterator, List, Sequence, cast
 
+from . import settings
 from .calls import Captured, Future
-from .inputs.call_files import check_sendable
-from .messages import Setup, digest_of
+from .inputs.call_files import DIRECT, check_sendable
+from .messages import Setup, digest_of, dumps
 from .pickling import logs, process_state
 from .pool import pool_options
 from .pool.capture import Arguments, Capturer
+from .pool.forks import Forks
 from .pool.open_calls import OpenCalls
 from .pool.pool_options import PathLike
 from .pool.progress_bar import ProgressBar
@@ -52,7 +55,7 @@ class Cluster(futures.Executor):
     initializer   Is called with `initargs` in each process, before its first call.
     max_tasks_per_child
                   A process is replaced after this many calls.
-    mp_context    Is ignored, since nodes start the processes.
+    mp_context    With "spawn", calls need not inherit the settings of libraries.
     requirements  Arguments for pip. Each node builds a virtual environment from them.
     python        The interpreter on the nodes. By default the script's, or python3.
     progress      Show a progress bar on stderr.
@@ -76,9 +79,6 @@ class Cluster(futures.Executor):
         progress: bool = False,
         **run_options: object,
     ) -> None:
-        if hasattr(sys.modules["__main__"], "_is_starting"):
-            remedy = 'Put what is not a definition under if __name__ == "__main__":'
-            raise RuntimeError(f"a node had to run this script's top level. {remedy}")
         if isinstance(name, int):  # as in ProcessPoolExecutor(4)
             max_workers = name
             name = None
@@ -89,12 +89,17 @@ class Cluster(futures.Executor):
         ).with_calls_per_process(max_tasks_per_child)
         self._initializer = initializer
         self._initargs = tuple(initargs)
-        self._backlog = OpenCalls(ProgressBar() if progress else None)
-        self._backlog.has_initializer = initializer is not None
+        method = getattr(mp_context, "get_start_method", lambda: mp_context)()
+        self._is_spawning = method in ("spawn", "forkserver")
+        start = partial(initializer, *self._initargs) if initializer else int
+        self._forks = Forks(start, self._options.variables)
+        self._backlog = OpenCalls(ProgressBar() if progress else None, self._forks)
+        self._backlog.manners = (
+            DIRECT if "direct" in self._options.given else frozenset()
+        )
         self._session = Session(self._options, self._backlog)
         weakref.finalize(self, self._session.shut)
-        sends_files = "no-send" not in self._options.given
-        self._capturer = Capturer(bool(name), sends_files)
+        self._capturer = Capturer(self._options, self._forks)
         self._setup_lock = threading.Lock()
         self._setup: tuple[Setup, Captured | None] | None = None
 
@@ -196,8 +201,19 @@ class Cluster(futures.Executor):
             *context, *map(repr, sorted(variables.items()))
         )
         plain, initializer = self._capturer.capture_setup(
-            self._initializer, self._initargs
+            self._initializer, self._initargs, self._is_spawning
         )
+        self._forks.settings = settings.current()
+        # A worker that has had an initializer, or is the only one, should also do for
+        # calls with files. Only in a view can a call be undone.
+        self._backlog.prefers_views = (
+            self._initializer is not None
+            or self._options.max_workers == 1
+            or self._capturer.may_need_fork
+            or not self._options.may_run_in_place
+        )
+        has_first_call = not (self._options.name or initializer)
+        first = settings.of_first_call() if has_first_call else ()
         setup = Setup(
             argv=list(sys.argv),
             python=PYTHON,
@@ -206,11 +222,13 @@ class Cluster(futures.Executor):
             path=[path for path in map(str, sys.path) if path.startswith("/")],
             recursion_limit=sys.getrecursionlimit(),
             warning_filters=process_state.warning_filters(),
-            variables=variables,
+            variables=process_state.without_secrets(variables),
             settings=plain,
             loggers=logs.loggers(),
             initializer=initializer.request if initializer else None,
             known_variables=process_state.known_variables(),
+            secret_variables=process_state.secrets(),
+            first_settings=[(each.package, dumps(each)) for each in first],
         )
         return setup, initializer
 
@@ -224,6 +242,8 @@ class Cluster(futures.Executor):
             self._session.cancel_waiting(running, self._max_workers)
         if wait:
             self._session.join()
+            if not self._backlog.open:  # as it may be in a callback
+                self._forks.close()
 
     def __exit__(
         self, kind: type[BaseException] | None, error: object, traceback: object

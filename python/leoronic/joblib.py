@@ -47,12 +47,14 @@ def _pool_for(options: Mapping[str, object]) -> Cluster:
         process_state.warning_filters(),
         logs.loggers(),
     )
-    settings = (each for each in library_changes.all_settings() if not each.only_warns)
-    values = *sorted(options.items()), *settings
+    values = *sorted(options.items()), *library_changes.all_settings(is_spawning=True)
     key = digest_of(repr(process), *map(_fingerprint, values))
     pool = _pools.pop(key, None)
     if pool is None or pool._backlog.broken:
-        pool = cast("Callable[..., Cluster]", Cluster)(**options)
+        # The workers of loky, joblib's own backend, inherit nothing either.
+        pool = cast("Callable[..., Cluster]", Cluster)(
+            **{"mp_context": "spawn", **options}
+        )
         pool._session.idle_s = IDLE_S
     _pools[key] = pool
     for old in list(_pools)[:-POOLS_MAX]:

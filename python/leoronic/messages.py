@@ -12,7 +12,7 @@ import os
 import pickle
 import struct
 from enum import Enum
-from typing import NamedTuple, Sequence
+from typing import Collection, Mapping, NamedTuple, Sequence
 
 PROTOCOL = 4  # the newest that Python 3.7 reads
 LENGTH = struct.Struct("!Q")  # precedes each message
@@ -22,6 +22,7 @@ OUTSIDE = ".leoronic-outside"  # holds files from outside the script's directory
 IN_CALL = "LEORONIC_POOL_CALL"  # tells a pool that it was created inside a call
 LINK_LOST = b"lost its script\n"  # what a worker prints if that is why it ends
 ON_BORROWED = b"a borrowed node has no warm workers\n"  # likewise
+FIRST_CALL = "0"  # its id, in a pool without a name or an initializer
 CALL_RAISED = 1  # a task's exit code when one of its calls raised an exception
 
 
@@ -83,10 +84,8 @@ class Definitions(NamedTuple):
     python: str  # the version that the node must have, such as "3.11"; "" for any
     variables: dict[str, str]  # environment variables that the code names
     roots: tuple[Root, ...]
-    runs_script: bool  # something can only be made by running the script's top level
-    absent: tuple[
-        tuple[str, str], ...
-    ]  # globals that the code names and the script lacks
+    is_for_forks: bool  # Only a fork of the script has all that they refer to.
+    absent: tuple[tuple[str, str], ...]  # globals that the script lacks, with modules
     versions: dict[str, str]  # of each binding in `bindings`
     bindings: bytes
 
@@ -133,6 +132,8 @@ class Setup(NamedTuple):
     loggers: list[LoggerState]
     initializer: Request | None
     known_variables: list[str]  # the names of all of the script's that could travel
+    secret_variables: Collection[str] = ()  # of those
+    first_settings: Sequence[tuple[str, bytes]] = ()  # `settings` for the first call
 
 
 class Result(NamedTuple):
@@ -150,6 +151,7 @@ class Sight(Enum):
     FULL = "a full view"
     DIRECTORY = "a directory view"
     PLAIN = "a plain workspace"
+    FULL_AT_HOME = "a full view on that machine"
     VIEW_AT_HOME = "a directory view on that machine"
     PLAIN_AT_HOME = "a plain workspace on that machine"
     IN_PLACE = "the script's directory itself"
@@ -157,7 +159,12 @@ class Sight(Enum):
     @property
     def is_view(self) -> bool:
         """Whether the directory is a view."""
-        return self in (Sight.FULL, Sight.DIRECTORY, Sight.VIEW_AT_HOME)
+        return self.is_full or self in (Sight.DIRECTORY, Sight.VIEW_AT_HOME)
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the rest of the tree is a view too."""
+        return self is Sight.FULL or self is Sight.FULL_AT_HOME
 
     @property
     def has_scripts_machine(self) -> bool:
@@ -172,7 +179,7 @@ class Sight(Enum):
     @property
     def has_real_paths(self) -> bool:
         """Whether relative paths do so too."""
-        return self in (Sight.FULL, Sight.VIEW_AT_HOME, Sight.IN_PLACE)
+        return self.has_scripts_machine and self is not Sight.PLAIN_AT_HOME
 
 
 class Use(Enum):
@@ -184,13 +191,29 @@ class Use(Enum):
     CHANGE = "change"
     LEFT = "left"  # The state is that after a change.
     UNKNOWN = "unknown"  # Not all uses are known. The state says why.
-    HINDERED = "hindered"  # A program, named in the state, cannot run under a monitor.
-    SPLIT = "split"  # Both a file and its copy were used, and one of them was changed.
     CONTEXT = "context"  # The path and the state are an item of ScriptSite.context.
-    AMEND = "amend"  # A change has built on this state, or on the file's being new.
-    AWAIT = "await"  # Calls keep looking whether it exists.
-    CONNECT = "connect"  # The state is the port, if the address is localhost.
-    NO_ROOM = "no room"  # A write may have failed, because a disk of the node was full.
+    # It has changed what was there. Without a state: it has made an empty directory.
+    AMEND = "amend"
+    AWAIT = "await"  # It keeps looking at a file.
+    AWAIT_NAMES = "await names"  # It keeps listing a directory.
+    EFFECT = "connect"  # It has done something that a second run would do again.
+    NEED = "need"  # The path is the value of a Need, and the state says why.
+
+    @classmethod
+    def _missing_(cls, value: object) -> Use:
+        return cls.UNKNOWN  # Stored results have others.
+
+
+class Need(str, Enum):
+    """What a call needs for its local result."""
+
+    HOME = "home"  # the script's machine
+    DIRECT = "direct"  # its real directory
+    RIGHTS = "rights"  # that, without a monitor
+    COMPANY = "company"  # that, beside as many calls as a process pool runs at once
+    FORK = "fork"  # the script's memory
+    OTHER_NODE = "other node"
+    NODES_PROGRAMS = "node's programs"
 
 
 class Whose(Enum):
@@ -220,14 +243,22 @@ class Look(NamedTuple):
     since_ns: int = 0  # The file is as it was then, by the script's clock.
 
 
+EFFECT = Look(Use.EFFECT, Whose.NODE, "", "")
+
+
+def look_for(need: Need, why: str) -> Look:
+    """Return the look that reports a need. The reason is a whole clause."""
+    return Look(Use.NEED, Whose.NODE, need.value, why)
+
+
 class Seen(NamedTuple):
     """What a process has used since it last reported on that."""
 
     node: str
     sight: Sight
     looks: list[Look]
-    versions: dict[str, str]  # of imported packages, unless they are the script's own
-    notes: tuple[str, ...] = ()  # warnings, which the script prints once
+    versions: Mapping[str, str] = {}  # Only stored results have these two.
+    notes: Sequence[str] = ()
 
 
 class Report(NamedTuple):
@@ -273,8 +304,9 @@ class ScriptSite(NamedTuple):
     named: Sequence[str]  # paths outside the directory that the calls name
     present: Sequence[str]  # those of them that exist
     since_ns: int  # when the task was added, by that machine's clock
-    is_in_place: bool  # without a view there, calls run in the directory itself
+    keeps_results: bool  # The pool has a name.
     is_observed: bool
+    temporary: str = "/tmp"  # TMPDIR
 
 
 class Plan(NamedTuple):

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Callable, Dict, cast
 
 from . import classes
 from .classes import Pairs
+from .messages import Need
 from .source import import_code
 
 if TYPE_CHECKING:
@@ -38,8 +39,10 @@ class Context:
         self.moved: dict[str, str] = {}
         self.versions: dict[str, str] = {}  # of the bindings that have been applied
         self.values: dict[str, object] = {}  # that those bindings came with
-        self.notes: list[str] = []  # warnings that have yet to be sent to the script
         self.sentinels: dict[str, object] = {}  # by token
+        self.tokens: dict[object, str] = {}  # of those
+        # On a node: ends the process, whose calls then run where they have the need.
+        self.give_up: Callable[[Need, str], None] = lambda need, why: None
 
 
 context = Context()
@@ -118,15 +121,20 @@ def fill_instance(instance: object, attributes: Pairs) -> object:
     return instance
 
 
-def make_read_only(array: object) -> object:
-    """Lock the copy of a memory-mapped array, since writes would not reach its file."""
-    getattr(array, "setflags")(write=False)  # noqa: B009
-    return array
+def token_of_sentinel(item: object) -> str:
+    """Return the name by which a script and its workers agree on a sentinel."""
+    token = context.tokens.setdefault(item, os.urandom(8).hex())
+    context.sentinels[token] = item
+    return token
 
 
-def find_sentinel(token: str) -> object:
-    """Return the one object that stands for a bare object() of the script."""
-    return context.sentinels.setdefault(token, object())
+def find_sentinel(token: str, *name: str) -> object:
+    """Return the one object that stands for a sentinel or a bare object()."""
+    if token not in context.sentinels:
+        make = getattr(builtins, "sentinel", None) if name else None
+        context.sentinels[token] = item = make(*name) if make else object()
+        context.tokens[item] = token
+    return context.sentinels[token]
 
 
 def find(module: str, qualname: str = "") -> object:

@@ -20,7 +20,7 @@ from typing import Callable, Dict, Iterator, Mapping, NamedTuple, Sequence, Tupl
 
 from . import modules, restore
 from .classes import Pairs
-from .messages import IN_CALL
+from .messages import IN_CALL, Need
 
 Function = Callable[..., object]
 Keywords = Dict[str, object]
@@ -31,6 +31,7 @@ READ_BACK = (
     *(("numpy", "seterr"), ("numpy", "set_printoptions"), ("sklearn", "set_config")),
     *(("pandas", "set_option"), ("pandas", "reset_option")),
 )
+FOR_FILES = "agg", "cairo", "pdf", "pgf", "ps", "svg"  # the backends of matplotlib
 USUAL_UMASK, USUAL_CSV_FIELD_CHARS, USUAL_INT_DIGITS = 0o022, 131072, 4300
 
 
@@ -42,9 +43,9 @@ class Setting(NamedTuple):
     arguments: tuple[object, ...]
 
     @property
-    def only_warns(self) -> bool:
-        """Whether it leaves the results of calls as they are."""
-        return self.function is repeat and self.arguments[2] is None
+    def is_unrepeatable(self) -> bool:
+        """Whether calls that use its package must run in a fork of the script."""
+        return self.function is need_fork
 
     @property
     def name(self) -> str:
@@ -174,6 +175,30 @@ def _of_sklearn() -> Iterator[Setting]:
         yield _setter("sklearn", "set_config", **config)
 
 
+def of_matplotlib() -> Iterator[Setting]:
+    """Yield what gives a worker the current rcParams, whatever has set them."""
+    from matplotlib import rcParams, rcParamsOrig  # type: ignore[import-not-found]
+
+    usual = dict(dict.items(rcParamsOrig), backend=None)
+    changed = {k: v for k, v in dict.items(rcParams) if v != usual.get(k)}
+    if str(changed.get("backend")).lower() not in FOR_FILES:
+        changed.pop("backend", None)
+    calls = (("rc_file_defaults",), ()), (("rcParams", "update"), (changed,))
+    for path, args in calls:
+        yield Setting(
+            "matplotlib", repeat, ("matplotlib", path, (args, ()), "", path[0])
+        )
+
+
+def of_first_call() -> Iterator[Setting]:
+    """Yield the state of numpy's generator, with which all workers would draw alike."""
+    if "numpy.random" in sys.modules:
+        state = cast("Sequence[object]", _call("numpy.random", "get_state"))
+        if isinstance(state, tuple):
+            plain = state[0], state[1].tolist(), *state[2:]
+            yield _setter("numpy.random", "set_state", plain)
+
+
 LIBRARIES: Mapping[str, Callable[[], Iterator[Setting]]] = {
     "sys": _of_python,
     "csv": _of_csv,
@@ -286,42 +311,43 @@ def _put(module: str, path: Sequence[object], value: object) -> None:
 def repeat(
     module: str,
     path: Sequence[object],
-    arguments: Arguments | None,
+    arguments: Arguments,
     origin: str,
     number: int | str,
 ) -> None:
-    """Repeat a call that importing `origin` made; without arguments, warn of it."""
+    """Repeat a call that importing `origin` made."""
     # Even so, a plain setter is called again: an earlier one may have overridden it.
-    is_made = origin != "__main__" and origin in sys.modules
-    is_plain = arguments and str(path[-1]).startswith(("set", "use", "rc", "update"))
-    if number in _repeated or (is_made and not is_plain):
+    is_plain = str(path[-1]).startswith(("set", "use", "rc", "update"))
+    if number in _repeated or (_is_imported(origin) and not is_plain):
         return
     _repeated.add(number)
-    what = f"the script's call of {label(module, path)}"
-    if arguments is None:
-        _warn(f"{what} is not repeated in workers")
-        return
     try:
         function = cast("Function", follow(module, path))
         setter = functools.partial(function, **dict(arguments[1]))
         setter(*arguments[0])
         if is_plain:
             _setters.append(Setting("", setter, arguments[0]))
-    except Exception as problem:  # It may concern the script's screen, for example.
-        _warn(f"{what} failed in a worker: {problem!r}")
+    except Exception:  # It may concern the script's screen, for example.
+        need_fork(f"call of {label(module, path)}")
 
 
 def repeat_import(module: str) -> None:
     """Import a module for what that does to another library."""
     try:
         restore.find(module)
-    except Exception as problem:
-        _warn(f"the script's import of {module} failed in a worker: {problem!r}")
+    except Exception:
+        need_fork(f"import of {module}")
 
 
-def _warn(text: str) -> None:
-    remedy = "If calls depend on it, move it to the pool's initializer"
-    restore.context.notes.append(f"{text}. {remedy}")
+def need_fork(what: str, origin: str = "") -> None:
+    """Give up for what the script has done, unless importing `origin` has done it."""
+    if not _is_imported(origin):
+        remedy = "To use other machines, move that to the pool's initializer"
+        restore.context.give_up(Need.FORK, f"it may need the script's {what}. {remedy}")
+
+
+def _is_imported(origin: str) -> bool:
+    return origin != "__main__" and origin in sys.modules
 
 
 def apply_then_call(

@@ -349,7 +349,7 @@ def write(name):
     time.sleep(600)
 
 if __name__ == "__main__":
-    pool = Cluster()
+    pool = Cluster(direct=True)  # Otherwise the file would arrive with the result.
     future = pool.submit(write, FILE)
     while not glob.glob(FILE):
         time.sleep(0.02)
@@ -410,7 +410,7 @@ def test_functions_without_a_file_are_sent(script):
         "factor = 3\ndef helper(x, n=factor):\n    return x * n",
         "print(list(pool.map(f, [4, 9])))",
         "rows = (x for x in 'ab')\ndef g(x):\n    return next(rows)",
-        "try: pool.submit(g, 1)\nexcept Exception as problem: print(problem)",
+        "print(pool.submit(g, 1).result())",
         "print(pool.submit(lambda: 1).result())",
     ]
     program = """
@@ -423,14 +423,13 @@ for cell in %r:
         print(problem)
 """
     text = "import subprocess, sys\nsubprocess.check_call([sys.executable, '-c', CODE])"
-    first, second, refused, unnamed = script(text, CODE=program % cells).splitlines()
+    first, second, forked, unnamed = script(text, CODE=program % cells).splitlines()
     assert (first, second) == ("[8.0, 10.0]", "[16, 31]")
-    assert "the value of rows can't be sent" in refused and "initializer" in refused
-    assert unnamed == "1"
+    assert (forked, unnamed) == ("a", "1")
 
 
 @pytest.mark.slow
-def test_each_mistake_raises_an_error_that_names_it(three, script, tmp_path):
+def test_each_mistake_raises_an_error_that_names_it(script):
     text = """
 from leoronic import Cluster
 import threading
@@ -475,11 +474,6 @@ if __name__ == "__main__":
     assert lines[7].startswith("ValueError: ") and "much" in lines[7]
     assert lines[8:10] == ["ValueError: max_workers must be greater than 0", "1"]
     assert lines[10] == "TaskDied: the initializer failed: KeyError: 'x'"
-    # A global that cannot be pickled makes a node run the script's top level.
-    bare = "from leoronic import Cluster\nrows = (x for x in 'ab')\n"
-    bare += "Cluster('bare').submit(lambda: next(rows)).result()"
-    failed = begin(three.nodes[0], tmp_path, bare).communicate(timeout=PATIENCE_S)[1]
-    assert 'if __name__ == "__main__"' in failed.splitlines()[-1]
 
 
 @pytest.mark.slow

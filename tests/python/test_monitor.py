@@ -40,7 +40,7 @@ os.rename("d/copy", "moved")
     code, _, acts = monitored(tmp_path, text)
     assert code == 0 and "HIDE " not in acts
     assert acts >= {
-        *("ALTER d", "STAT " + "x/" * 1000, "CLAIM d/new", "STAT \ufffd", "LIST d"),
+        *("CLAIM d", "STAT " + "x/" * 1000, "CLAIM d/new", "STAT \ufffd", "LIST d"),
         *("APPEND d/list", "READ d/new", "REPLACE d/copy", "UPDATE d/copy"),
     }
 

@@ -163,7 +163,7 @@ with Cluster(on=FAR) as pool:
 
 
 @pytest.mark.slow
-def test_state_that_cannot_be_sent_is_refused_or_reported(near, folder):
+def test_state_that_cannot_be_sent_is_refused_if_a_node_is_chosen(near, folder):
     text = """
 import multiprocessing, os, warnings
 from leoronic import Cluster
@@ -176,7 +176,7 @@ with Cluster(on=FAR) as pool, warnings.catch_warnings(record=True) as warned:
         try:
             pool.submit(function)
         except Exception as problem:
-            print(*str(problem).split()[3:7])
+            print(*str(problem).partition("rules out: ")[2].split()[:4])
     print("large" in pool.submit(lambda: os.listdir()).result(), warned)
     len = lambda _: "shadowed"
     size = lambda: len("abc")
@@ -187,7 +187,7 @@ with Cluster(on=FAR) as pool, warnings.catch_warnings(record=True) as warned:
     (folder / "large").write_bytes(bytes(2 << 20))
     printed = run(near, folder, text, FAR=FAR)
     *refused, listed, shadowed, restored = printed.splitlines()
-    assert refused == [n + " can't be sent:" for n in ("COUNTER", "LOG", "ROWS")]
+    assert refused == [n + " can't be sent" for n in ("COUNTER", "LOG", "ROWS")]
     assert listed == "True []"
     assert (shadowed, restored) == ("shadowed", "3")
 

@@ -54,16 +54,14 @@ class Place:
                 "only the worker is ready", lambda: worker.ready() == [worker.address]
             )
 
-    def compare(self, cases, *options, repeated=()):
-        """Check that a pool prints what processes do, and which calls it repeats."""
+    def compare(self, cases, *options):
+        """Check that a pool prints what processes do."""
         text = (CHECKOUT / "tests/support/pools/pool_file_cases.py").read_text()
         local, found = (
             self.output(self.folder(), text, **{"sys.argv": ["", cases, *words]})
             for words in (["processes"], options)
         )
-        assert found[0] == local[0]
-        told = [line.partition(" runs again: ")[0] for line in found[1].splitlines()]
-        assert told == ["leoronic: a call of " + name for name in repeated], found[1]
+        assert found == local
 
 
 @pytest.fixture(scope="module")
@@ -103,30 +101,8 @@ def test_dummies_give_a_call_the_whole_directory(plain, options):
 @pytest.mark.parametrize("views", ["on", extra("off")])
 def test_the_scripts_own_machine_has_all_files(tmp_path, views):
     with Cluster(1, first=229, env={"LEORONIC_VIEW": views}) as cluster:
-        Place(cluster.nodes[0], tmp_path).compare(
-            "parents,sharing,outside,renames,inside",
-            repeated=["replace_from"] * (views == "on"),  # It leaves a file in ..
-        )
-
-
-def test_a_call_shares_a_file_with_the_script_whichever_worker_is_idle(tmp_path):
-    text = """
-import os, subprocess
-from pathlib import Path
-from leoronic import Cluster
-
-Path("log").touch()
-line = f"echo x >>'{os.getcwd()}/log'; stat -c %d:%i '{os.getcwd()}/log'"
-status = os.stat("log")
-with Cluster(max_workers=1) as pool:
-    pool.submit(os.access, "log", os.R_OK).result()  # Its worker has a view.
-    found = pool.submit(subprocess.check_output, ["sh", "-c", line]).result()
-print(found.decode().strip() == f"{status.st_dev}:{status.st_ino}")
-print(Path("log").read_text(), end="")
-"""
-    with Cluster(1, first=229, env={"LEORONIC_VIEW": "on"}) as cluster:
         place = Place(cluster.nodes[0], tmp_path)
-        assert place.output(place.folder(), text) == ("True\nx\n", "")
+        place.compare("parents,sharing,outside,renames,inside")
 
 
 def test_a_worker_leaves_the_shared_memory_of_the_script(tmp_path):
@@ -171,17 +147,16 @@ def save():
 with Cluster(NAME) as pool:
     print(pool.submit(find).exception())
     print(pool.submit(save).exception())
-    print(pool.submit(os.path.exists, os.path.abspath("../data")).result())
+    print(pool.submit(os.path.exists, os.path.abspath("../data")).exception())
 """
     folder = plain.folder()
     (folder.parent / "data").mkdir()
-    out, err = plain.output(folder, text, NAME=name)
-    reading, writing, answer = out.splitlines()
+    reading, writing, answer = plain.output(folder, text, NAME=name)[0].splitlines()
     assert f"it does not see {folder.parent}/data)" in reading
     assert f"it cannot write {folder.parent}/saved)" in writing
-    assert answer == "False" and not (folder / "found").exists()
+    assert f"it does not see {folder.parent}/data)" in answer
+    assert 'programs="node"' in answer and not (folder / "found").exists()
     assert not (plain.cluster.worker.directory / "saved").exists()
-    assert f"does not see {folder.parent}/data, so results may differ" in err
 
 
 def test_a_warm_worker_without_views_does_not_hide_a_new_file(plain):
@@ -191,10 +166,10 @@ from leoronic import Cluster
 
 with Cluster(max_workers=1) as pool:
     for _ in range(2):
-        pool.submit(os.path.exists, os.path.abspath("../../late")).result()
+        print(pool.submit(os.path.exists, os.path.abspath("../../late")).exception())
         open("../../late", "w").close()
 """
-    assert f"does not see {plain.top}/late" in plain.output(plain.folder(), text)[1]
+    assert f"does not see {plain.top}/late" in plain.output(plain.folder(), text)[0]
 
 
 def test_a_pool_inside_a_view_uses_its_callers_files(in_view):
@@ -277,15 +252,12 @@ def test_a_view_has_the_scripts_packages_also_with_on(in_view, where):
     assert found == ("{'2.4'}\n", "")
 
 
-@pytest.mark.parametrize("name", ["", "versions"])
-def test_each_other_version_gets_one_warning(plain, tmp_path, name):
+def test_another_python_has_its_own_packages(plain, tmp_path):
     folder = plain.folder()
     python = environment(folder.parent / "venv", "2.4")
-    for version, count in ("1.26", 1), ("2.4", 0):
-        options = {"name": name, "python": environment(tmp_path / version, version)}
-        out, err = plain.output(folder, VERSIONED, python=python, OPTIONS=options)
-        assert out == "{%r}\n" % version and len(err.splitlines()) == count
-        assert err.count("has rare 1.26, and this script has 2.4") == count
+    options = {"python": environment(tmp_path / "other", "1.26")}
+    found = plain.output(folder, VERSIONED, python=python, OPTIONS=options)
+    assert found == ("{'1.26'}\n", "")
 
 
 @pytest.mark.parametrize("name", ["", "usual"])

@@ -16,9 +16,11 @@ from tests.support.pools.pool_scripts import (
     NEWEST,
     VERSIONS,
     begin,
+    python_of,
     run,
     scientific_python,
 )
+from tests.support.tiers import extra
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]  # with pip
 OLDEST = VERSIONS.get("3.7", sys.executable)
@@ -103,7 +105,7 @@ def libraries():
 # --- imports and globals --------------------------------------------------------------
 
 
-def test_an_import_that_fails_on_the_node_fails_the_call(script, tmp_path):
+def test_an_import_that_fails_on_the_node_is_inherited(compare, tmp_path):
     (tmp_path / "fragile.py").write_text(
         "import os\ndef value(): return 1\n"
         "assert 'LEORONIC_TASK_ID' not in os.environ, 'no licence'"
@@ -114,13 +116,10 @@ def test_an_import_that_fails_on_the_node_fails_the_call(script, tmp_path):
     text = """
 import fragile, tolerant
 with Pool(1) as pool:
-    for function in fragile.value, tolerant.value, tolerant.value, lambda: 3:
+    for function in fragile.value, tolerant.value, tolerant.value, int:
         attempt(pool, function)
 """
-    *failed, unaffected = script(text)[0]
-    cause = "importing fragile raised AssertionError: no licence"
-    assert [cause in line for line in failed] == [True] * 3
-    assert unaffected == "3"
+    assert compare(text)[0] == ["1", "2", "2", "0"]
 
 
 def test_an_import_gets_the_files_that_it_reads(compare, tmp_path):
@@ -147,7 +146,7 @@ def value(): return STORE.value(), HASH.hexdigest()
 """
 
 
-def test_an_unchanged_global_is_made_again_with_a_warning(compare, tmp_path):
+def test_a_global_that_cannot_be_pickled_is_inherited(compare, tmp_path):
     (tmp_path / "store.py").write_text(STORE)
     (tmp_path / "plugin.py").write_text("import store\nstore.HASH.update(b'b')")
     text = """
@@ -160,36 +159,31 @@ if __name__ == "__main__":
         attempt(pool, both)
     DB.close()
 """
-    _, err = compare(text)
-    assert err.count("STORE can't be pickled") == err.count("DB can't be pickled") == 1
+    assert compare(text)[0][1].endswith("(1,))")
 
 
-@pytest.mark.parametrize(
-    "change, call, cause",
-    [
-        ("store.HASH.update(b'b')", "store.value()", "line 12 of the script"),
-        ("store.HASH = hashlib.md5()", "store.value()", "line 12 of the script"),
-        ("store.Store.shared.update(b'b')", "store.Store.shared", "line 12 of"),
-        ("alias = store.STORE; alias.scale = 5", "store.value()", "STORE.scale"),
-        ("used = store.STORE.value()", "store.value()", "STORE.db.in_transaction"),
-        ("store.STORE.scale = 5", "getattr(bare, 'x'.upper())[0]", "another X[0]"),
-    ],
-)
-def test_a_changed_global_is_not_made_again(script, tmp_path, change, call, cause):
+def test_a_changed_global_that_cannot_be_pickled_is_inherited(compare, tmp_path):
     (tmp_path / "store.py").write_text(STORE)
     (tmp_path / "bare.py").write_text("import hashlib\nX = [1, hashlib.md5()]")
     text = """
 import bare, hashlib, store
-def main():
-    bare.X[0] = 2
-    %s
+def check(function):
     with Pool(1) as pool:
-        attempt(pool, lambda: %s)
+        attempt(pool, function)
+def computed(): return getattr(bare, "x".upper())[0]
+def both(): return store.value(), store.Store.shared.hexdigest()
 if __name__ == "__main__":
-    main()
+    store.HASH.update(b"b")
+    check(both)
+    store.HASH = hashlib.md5()
+    store.Store.shared.update(b"b")
+    store.STORE.scale = 5
+    check(both)
+    bare.X[0] = 2
+    check(computed)
 """
-    (line,), _ = script(text % (change, call))
-    assert "can't be sent" in line and cause in line and "initializer" in line
+    _, changed, computed = compare(text)[0]
+    assert changed.startswith("((5, ") and computed == "2"
 
 
 def test_a_method_called_eval_does_not_send_every_global(compare):
@@ -212,6 +206,32 @@ for function in predict, by_eval, by_module:
     UNUSED = None
 """
     assert compare(text)[0] == ["(1, 4, 2)", "3", "3"]
+
+
+def test_lazy_imports_and_sentinels_of_python_3_15_are_sent(script, compare, tmp_path):
+    (tmp_path / "own.py").write_text(
+        "lazy import csv\nNONE = sentinel('NONE')\n"
+        "def kind(x=NONE): return csv.__name__, x is NONE"
+    )
+    text = """
+lazy import json
+lazy import own
+lazy from fractions import Fraction
+M = sentinel("M")
+print("top level")
+def call(x=M):
+    return json.dumps([x is M, repr(x)]), Fraction(1, 2), own.kind()
+def echo(x): return x
+with Pool(1%s) as pool:
+    attempt(pool, call)
+    attempt(pool, call, M)
+    print(pool.submit(echo, M).result() is M, pool.submit(echo, own.NONE).result())
+"""
+    python = python_of("3.15")
+    lines, _ = compare(text % "", python=python)
+    assert len(lines) == 4 and lines[-1] == "True NONE"
+    unforked = text % ", no_remove=True"  # A fork would prove nothing.
+    assert script(unforked, python=python) == (lines, "")
 
 
 # --- settings -------------------------------------------------------------------------
@@ -258,47 +278,37 @@ if __name__ == "__main__":
 
 
 @pytest.mark.parametrize(
-    "statement, name",
+    "statement",
     [
-        ("library.tune()", "tune"),
-        ("x = 1; library.set_state_of(0, x); x = 2", "set_state_of"),
-        ("if not library._state: library.set_state_of(0, 1)", "set_state_of"),
-        ("if __name__ == '__main__': library.set_state_of(0, 1)", "set_state_of"),
+        "library.tune()",
+        extra("x = 1; library.set_state_of(0, x); x = 2"),
+        extra("if not library._state: library.set_state_of(0, 1)"),
+        "if __name__ == '__main__': library.set_state_of(0, 1)",
     ],
 )
-def test_a_setting_that_cannot_be_repeated_is_reported(script, statement, name):
+def test_a_setting_that_cannot_be_repeated_is_inherited(compare, statement):
     text = """
 import library
 %s
 if __name__ == "__main__":
     with Pool(1) as pool:
         attempt(pool, abs, 1)
-        print("unaffected", file=sys.stderr)
         attempt(pool, library.everything)
 """
-    first, second = script(WITH_LIBRARY + text % statement)[1].splitlines()
-    assert first == "unaffected"
-    assert "library.%s is not repeated" % name in second and "initializer" in second
+    assert "[])" not in compare(WITH_LIBRARY + text % statement)[0][1]
 
 
-def test_a_block_or_a_call_that_cannot_be_repeated_gets_one_warning(script):
+def test_an_option_that_rules_out_forks_makes_such_a_call_raise(script):
     text = """
-import library, time
-def look(_):
-    time.sleep(0.3)
-    return os.getpid(), library.everything()
-with library.tuning():
-    pass
-with Pool(2) as pool:
-    list(pool.map(look, range(2)))
-print("unaffected", file=sys.stderr)
+import library
 library.tune()
-with library.tuning(), Pool(2) as pool:
-    list(pool.map(look, range(8)))
+with Pool(no_remove=True) as pool:
+    attempt(pool, abs, 1)
+    attempt(pool, library.everything)
 """
-    first, call, block = script(WITH_LIBRARY + text)[1].splitlines()
-    assert first == "unaffected" and "library.tune is not repeated" in call
-    assert "library.tuning is not repeated" in block and "initializer" in block
+    unaffected, error = script(WITH_LIBRARY + text)[0]
+    assert unaffected == "1" and "`no_remove` rules out" in error
+    assert "library.tune" in error and "initializer" in error
 
 
 def test_a_late_import_does_not_undo_what_the_script_has_set(compare, tmp_path):
@@ -420,7 +430,7 @@ with Pool("models") as pool:
     assert script(changed + text, **libraries)[0][0].startswith("ValidationError")
 
 
-def test_a_class_that_cannot_be_copied_needs_a_main_guard(script, compare):
+def test_a_class_that_cannot_be_copied_is_inherited(compare):
     text = """
 import ctypes, library
 class Known(metaclass=library.Registering): pass
@@ -430,32 +440,28 @@ C = ctypes.CDLL(None)
 def known(): return library.known["Known"] is Known
 def linked(): return bool(Link().next)
 def compiled(): return C.abs(-2)
-if %s:
-    with Pool(1) as pool:
-        for function in known, linked, compiled:
-            attempt(pool, function)
+with Pool(1) as pool:
+    for function in known, linked, compiled:
+        attempt(pool, function)
 """
-    lines, err = compare(WITH_LIBRARY + text % "__name__ == '__main__'")
-    assert lines == ["True", "False", "2"] and "class Known can't be copied" in err
-    refused, _ = script(WITH_LIBRARY + text % "True")
-    assert ["if __name__" in line for line in refused] == [True] * 3
+    assert compare(WITH_LIBRARY + text)[0] == ["True", "False", "2"]
 
 
 # --- the executor ---------------------------------------------------------------------
 
 
-def test_handles_of_multiprocessing_are_refused(script):
+def test_a_manager_works_and_a_pipe_is_refused(script):
     text = """
 import multiprocessing
 with multiprocessing.get_context("fork").Manager() as manager, Pool(1) as pool:
     SHARED = {"inner": manager.list()}
     attempt(pool, len, manager.dict())
-    attempt(pool, id, [manager.Queue()])
+    attempt(pool, lambda queues: queues[0].qsize(), [manager.Queue()])
     attempt(pool, lambda: len(SHARED["inner"]))
     attempt(pool, id, multiprocessing.Pipe()[0])
 """
-    lines, _ = script(text)
-    assert ["works only in children" in line for line in lines] == [True] * 4
+    *sizes, pipe = script(text)[0]
+    assert sizes == ["0"] * 3 and "works only in children" in pipe
 
 
 def test_exits_and_late_submits_raise_as_in_a_process_pool(compare):
@@ -558,7 +564,7 @@ with joblib.parallel_config(BACKEND, n_jobs=2):
     assert found.endswith("read-only\n['1']\n['2']\n")
 
 
-def test_two_additions_to_one_mapped_element_get_a_warning(script, libraries):
+def test_two_additions_to_one_mapped_element_raise_an_error(script, libraries):
     text = """
 import joblib, numpy, time, leoronic.joblib
 leoronic.joblib.register()
@@ -567,9 +573,12 @@ def add(cells):
     cells[0] += 1
 cells = numpy.memmap("cells", "i4", "w+", shape=2)
 with joblib.parallel_config("leoronic", n_jobs=2):
-    joblib.Parallel()(joblib.delayed(add)(cells) for _ in range(4))
+    try:
+        joblib.Parallel()(joblib.delayed(add)(cells) for _ in range(4))
+    except RuntimeError as problem:
+        print(problem)
 """
-    assert script(text, **libraries)[1].count("changed the same element") == 1
+    assert "changed the same element" in script(text, **libraries)[0][0]
 
 
 def test_a_loop_of_joblib_gets_workers_with_its_own_setup(node, tmp_path, libraries):

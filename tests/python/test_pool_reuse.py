@@ -222,10 +222,10 @@ def test_a_missing_output_is_written_again(node, tmp_path):
     assert (tmp_path / "work/o").read_text() == "x"
 
 
-def test_an_altered_output_is_reported(node, tmp_path):
+def test_an_altered_output_is_written_again(node, tmp_path):
     write = "open('o', 'w').write('x')"
-    first, last, err = runs_around(node, tmp_path, "altered", "", write, "echo >o")
-    assert first == last and "o has changed since a stored call wrote it" in err
+    first, last, _ = runs_around(node, tmp_path, "altered", "", write, "echo >o")
+    assert first != last and next(tmp_path.rglob("o")).read_text() == "x"
 
 
 def test_a_search_for_metadata_does_not_count_as_a_listing(node, tmp_path):

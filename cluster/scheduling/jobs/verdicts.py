@@ -24,13 +24,10 @@ has *checked* it by running the task, or the leader has *upheld* it; see finding
 Nothing loops: each *blame* removes a machine or a way from the job, and a void run
 without one counts as a refusal (scheduler.py).
 
-A Python pool repeats calls, not runs. Its script reports what its monitor found, and
-keeps the blames of `verdict_on_call` for the function's later calls.
+A Python pool learns the blames of its tasks, and applies them to its later ones.
 """
 
 from __future__ import annotations
-
-from typing import Sequence
 
 from cluster.frames import Offer
 from records.compat import NamedTuple
@@ -46,14 +43,11 @@ ROOM_BITS = 5  # A size is rounded up to so many digits, so that tasks share gro
 SUSPECT = "it ran on another machine"  # Evidence.sign
 
 # Besides a node's lasting id, which stands for its own programs and files, these values
-# can be blamed. All but the first are repeated as Workaround in
-# python/leoronic/inputs/call_files.py, and the last two are only for a pool's calls.
+# can be blamed. python/leoronic/pool/remedies.py repeats those that a pool acts on.
 INDIRECT = "any way but the direct one"
 ELSEWHERE = "any machine but the caller's"
 ANY_VIEW = "any view"
 COPY_AT_HOME = "a copy on the caller's machine"
-CALLERS_PROGRAMS = "the caller's programs"
-MONITOR = "the monitor"
 
 
 def runs_on(machine: str) -> str:
@@ -179,58 +173,3 @@ def _evidence_of(
 def _programs_in(way: Way, machine: str) -> str:
     """Return the blame for the programs that a run has had on a machine."""
     return full_view_on(machine) if way is Way.FULL else machine
-
-
-class CallCase(NamedTuple):
-    """A pool's call that has lacked something. Machines go by their names."""
-
-    lack: Lack
-    is_certain: bool  # Otherwise its result may be right all the same.
-    machine: str
-    is_at_home: bool  # It has run on the machine of its script.
-    machines: Sequence[str]  # all machines that the pool may use
-    home: str  # the script's machine, if it is one of them
-    avoided: Sequence[str]  # the blames with which it has run
-    may_run_in_place: bool  # It may run in the script's directory itself.
-
-
-class CallDecision(NamedTuple):
-    """What becomes of a pool's call that has lacked something.
-
-    With `blames`, the call runs again. Otherwise it fails, or gets a warning.
-    """
-
-    blames: Sequence[str] = ()
-    is_failure: bool = False
-
-
-def verdict_on_call(case: CallCase) -> CallDecision:
-    """Return the verdict on a call. It is repeated only with a new blame."""
-    blames = sorted(set(_blames_of(case)).difference(case.avoided))
-    avoided = {*case.avoided, *blames}
-    if ELSEWHERE in avoided and case.home:
-        has_machine = case.home not in avoided
-    else:
-        has_machine = not avoided.issuperset(case.machines)
-    if blames and has_machine:
-        return CallDecision(blames)
-    return CallDecision(is_failure=case.is_certain)
-
-
-def _blames_of(case: CallCase) -> list[str]:
-    at_home = [ELSEWHERE] if case.home else []
-    in_place = [COPY_AT_HOME] if case.may_run_in_place else []
-    if case.lack is Lack.CALLERS_PROGRAM:  # The node itself may have it.
-        return [CALLERS_PROGRAMS]
-    if case.lack is Lack.RIGHTS:
-        return [MONITOR, ANY_VIEW, *in_place, *at_home]
-    if case.lack is Lack.ROOM:
-        is_in_copy = case.machine == case.home and in_place
-        return [ANY_VIEW, *in_place, *at_home] if is_in_copy else [case.machine]
-    if case.lack is Lack.SHARING:
-        return [ANY_VIEW, *in_place, *at_home] if at_home and in_place else []
-    if case.lack is Lack.PATH and case.is_at_home and in_place:
-        return in_place
-    if case.lack in (Lack.PROGRAM, Lack.PATH):
-        return [case.machine]
-    return at_home if case.lack is Lack.HOME and not case.is_at_home else [ANY_VIEW]

@@ -33,6 +33,8 @@ class WayChoice(NamedTuple):
 
 
 DIRECT = WayChoice(Way.DIRECT)
+# A pool's task takes its program from the copy, and then changes to the real directory.
+FOR_DIRECT_CALLS = WayChoice(Way.PLAIN, "its calls run directly in your directory")
 NO_VIEWS = WayChoice(Way.PLAIN)
 CALLER_IS_AWAY = WayChoice(Way.PLAIN, "the machine that added it is not connected")
 IS_NESTED = WayChoice(Way.PLAIN, "the task was added inside a view")
@@ -55,8 +57,8 @@ def choose_way(
     if worker.lasting_id != submitter.node or obstacle_to_direct(needs):
         return choice
     if INDIRECT in restrictions.avoided:
-        return DIRECT
-    if choice.way is not Way.PLAIN:
+        return FOR_DIRECT_CALLS if submitter.is_pool else DIRECT
+    if choice.way is not Way.PLAIN or submitter.is_pool:
         return choice
     lacked = lacked_by_copy(submitter, restrictions)
     if lacked:
@@ -100,7 +102,7 @@ def _choose_view(
     # must not appear among the user's files.
     at_home = IS_NESTED if submitter.is_nested else WayChoice(Way.LOCAL)
     if submitter.is_plain_at_home:
-        at_home = WayChoice(Way.PLAIN, "its calls need no view on their own machine")
+        at_home = FOR_DIRECT_CALLS
     if worker.lasting_id == submitter.node:
         return at_home
     if asks_for_nodes_programs(needs, submitter):

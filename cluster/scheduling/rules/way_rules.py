@@ -34,9 +34,9 @@ def why_home_only(pairing: Pairing) -> str:
 
 def barred_from_direct(pairing: Pairing) -> str:
     """Say why a task that only a direct run would serve cannot have one."""
-    if INDIRECT not in pairing.restrictions.avoided or pairing.choice.way is Way.DIRECT:
-        return ""
-    return f"it cannot run directly: {obstacle_to_direct(pairing.needs)}"
+    is_needed = INDIRECT in pairing.restrictions.avoided
+    obstacle = obstacle_to_direct(pairing.needs) if is_needed else ""
+    return obstacle and f"it cannot run directly: {obstacle}"
 
 
 def awaits_direct_turn(pairing: Pairing) -> str:

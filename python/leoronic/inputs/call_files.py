@@ -58,22 +58,17 @@ USES_FILES = re.compile(
 
 
 class Workaround(str, Enum):
-    """A departure from the usual way of running a call, by what it avoids.
+    """A departure from the usual way of running a call."""
 
-    All values but the first are blames of the node's
-    cluster/scheduling/jobs/verdicts.py.
-    """
-
-    PLAIN_AT_HOME = "a view on the caller's machine"
-    IN_PLACE = "a copy on the caller's machine"  # unless it has a view there
-    AT_HOME = "any machine but the caller's"
-    WITHOUT_VIEW = "any view"
-    UNOBSERVED = "the monitor"
-    NODES_PROGRAMS = "the caller's programs"
+    QUICK = "direct if it runs on the script's machine, since a view takes time"
+    AT_HOME = "only on that machine"
+    WITHOUT_VIEW = "direct there, if the options allow that"
+    UNOBSERVED = "without a monitor"
+    NODES_PROGRAMS = "with the node's own programs"
 
 
 Manners = FrozenSet[Workaround]
-FOR_FILES = frozenset([Workaround.PLAIN_AT_HOME, Workaround.IN_PLACE])
+DIRECT = frozenset([Workaround.AT_HOME, Workaround.WITHOUT_VIEW])
 
 
 class FileAtSubmit(NamedTuple):
@@ -224,7 +219,6 @@ class LikelyFiles:
         self.named: list[str] = []  # the paths in the workspace that they name
         self.outside: list[str] = []  # the paths beyond the directory that they name
         self.roots: list[str] = []  # the directories of the script and its modules
-        self.manners: Manners = frozenset()  # that the paths they name call for
 
     def key(self) -> str:
         """Return what a named pool knows of the files before the call has run."""
@@ -314,7 +308,6 @@ class FileReader:
         interest.named = list(named)
         interest.outside = sorted(set(outside.values()))
         interest.roots = [root.path for root in roots]
-        interest.manners = _manners(names | strings, outside)
         return interest
 
     def _privacy(
@@ -425,33 +418,6 @@ def _log_of(path: str) -> os.stat_result | None:
         if os.access(log, os.F_OK):  # much faster than a failing stat
             return status_at(log)
     return None
-
-
-def _manners(words: set[str], outside: Iterable[str]) -> Manners:
-    """Choose how calls must run on the script's own machine.
-
-    A view would make an absolute path into the directory private, although calls may
-    share that file with the script and with each other.
-    """
-    manners = set()
-    if _may_name_directory(words):
-        manners.add(Workaround.PLAIN_AT_HOME)
-    if any(text.startswith("../") for text in outside):
-        manners.add(Workaround.IN_PLACE)
-    return frozenset(manners)
-
-
-def _may_name_directory(words: set[str]) -> bool:
-    """Return whether code may reach this directory by its absolute path."""
-    here = os.getcwd()
-    home = os.path.expanduser("~")
-    text = "\0".join(words)
-    if here in text or is_under(home, [here]):
-        return True
-    starts_at_home = (
-        not words.isdisjoint(["home", "HOME", "~"]) or "~/" in text or "$HOME" in text
-    )
-    return starts_at_home and is_under(here, [home]) and os.path.basename(here) in text
 
 
 def is_under_any(strings: Iterable[str], root: Root) -> bool:

@@ -11,14 +11,13 @@ import itertools
 import os
 import re
 import stat
-import warnings
 from collections import defaultdict, deque
 from typing import Collection, Iterable, Iterator, Sequence
 
 from ..messages import Root
 from ..modules import place_of
 from ..pickling.pickler import is_under
-from ..shared.file_choice import FileChoice, Reason
+from ..shared.file_choice import FileChoice
 from ..shared.privacy import PrivacyFilter
 from ..shared.small_files import (
     CACHES,
@@ -98,15 +97,9 @@ def _exists(text: str) -> bool:
 
 
 def _status(path: str) -> os.stat_result | None:
-    """Return a path's status. Warn if it has none although it exists."""
     try:
         return os.stat(path)
-    except ValueError:
-        return None
-    except OSError as error:  # as for a date after 2038, on a 32-bit system
-        if _exists(path):
-            text = f"calls will not see {os.path.relpath(path)}: {error.strerror}"
-            warnings.warn(text, stacklevel=1)
+    except (OSError, ValueError):
         return None
 
 
@@ -161,9 +154,6 @@ def small_files_in(top: str, privacy: PrivacyFilter | None = None) -> list[str]:
     choice = FileChoice()
     prefix = os.path.join(top, "")
     add_small_files(tree, choice, (), privacy)
-    for path, reason, _ in choice.omitted:
-        if reason is Reason.UNEXAMINED:
-            _status(prefix + path)  # for its warning
     return [prefix + path for path in _with_copies(tree, choice.paths)]
 
 

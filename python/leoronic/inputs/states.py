@@ -14,6 +14,7 @@ HASHED_BYTES = 1 << 20  # of a file that a call has written; a larger one goes b
 # By-products that differ between a directory and its copies.
 _UNLISTED = re.compile(r"__pycache__|\.leoronic(?:[-_].*)?|leoronic-[0-9a-f]{12}")
 LOGS = "-wal", "-shm", "-journal"  # beside a SQLite database
+TEMPORARY = "/tmp", "/var/tmp", "/dev/shm"
 
 
 def status_at(path: str) -> os.stat_result | None:

@@ -5,43 +5,58 @@ from __future__ import annotations
 import errno
 import os
 import pickle
+import stat
 from contextlib import suppress
 from typing import Sequence
 
 from ..inputs import states
-from ..messages import LENGTH, Look, NewFile, Plan, Sight, Use, Whose
+from ..messages import EFFECT, LENGTH, Look, Need, NewFile, Plan, Use, Whose, look_for
+from ..shared import control
 from . import own_reading
+from .activity import Idleness, NetworkUse
 from .held_files import held_files, put
-from .look_log import FORGET, LookLog, Touch, is_cut_short, shape_of
+from .look_log import FORGET, Doubt, LookLog, NewSocket, Touch, is_cut_short, shape_of
 from .own_reading import unobserved
 from .surroundings import Surroundings
+from .system_calls import Act
 
 WATCHED_MAX = 200  # files that may still be open; then only the open ones are kept
-NO_ROOM, FULL = (errno.ENOSPC, errno.EDQUOT), "a disk was full"
-FULL_BYTES = 1 << 20  # Some file systems refuse a write with this much left.
+
+
+@unobserved()
+def tell_node(step: str, *words: str) -> None:
+    """Take a step of the node's roles/interims.py. Raises OSError or ValueError."""
+    run = os.environ.get("LEORONIC_RUN", "")
+    control.ask("pool_step", run, step, *("./" + word for word in words))
 
 
 class FileWatch:
-    """Starts a monitor that writes to the file `log`.
+    """Starts a monitor that writes to the file `log`, unless that is of no use.
 
-    Without a monitor, one look says that nothing is known, and every call counts as
-    having written.
+    If it cannot, one look says that nothing is known, and every call counts as having
+    written.
     """
 
     def __init__(self, here: Surroundings, plan: Plan, log: int) -> None:
+        self.call_began = 0.0  # by time.monotonic
         self._here = here
         self._log = log
         self._offset = 0
         self._looks: list[Look] = []
+        self._doubts: list[Doubt] = []
         self._touched: dict[str, Touch] = {}  # since a call last returned
         self._watched: dict[str, Touch] = {}  # earlier ones, which may still be open
         self._opened: set[str] = set()  # the copies that may be open for reading
-        self._written: set[str] = set()  # since the files last went home
-        self._forgiven: dict[str, tuple[int, ...]] = {}  # their shapes at home
-        self._latest: list[Touch] = []  # what has changed for the latest results
-        self._was_refused_room = False
-        obstacle = self._start_monitor(plan)
-        self._is_blind = bool(obstacle) and here.sight is not Sight.IN_PLACE
+        self._written: dict[str, Touch] = {}  # since the files last went home
+        self._forgiven: dict[str, Touch] = {}  # likewise, but no result waits for them
+        self._used: set[str] = set()  # the script's paths, unless only appended to
+        self._told: list[str] | None = None  # how those files were written
+        self._has_effects = self._was_refused_room = False
+        self._network = NetworkUse()
+        self._idleness = Idleness()
+        is_wanted = here.has_copies or here.origin.keeps_results
+        obstacle = self._start_monitor(plan) if is_wanted else ""
+        self._is_blind = bool(obstacle) or not is_wanted
         if obstacle:
             self._looks.append(Look(Use.UNKNOWN, Whose.COPY, "", obstacle))
 
@@ -67,69 +82,112 @@ class FileWatch:
             message = pickle.loads(os.pread(self._log, length, start))
             self._offset = start + length
             if isinstance(message, Look):
-                self._looks.append(message)
-                if message[:2] == (Use.READ, Whose.COPY):
-                    self._opened.add(os.path.join(self._here.top, message.path))
-                continue
-            first = self._touched.get(message.path, message)
-            before = self._watched.get(message.path, first).before
-            amends = first.amends or message.amends
-            self._touched[message.path] = message._replace(before=before, amends=amends)
+                self._on_look(message)
+            elif isinstance(message, Doubt):
+                self._doubts.append(message)
+            elif isinstance(message, NewSocket):
+                self._network.note_socket(message.family)
+            else:
+                self._on_touch(message)
+
+    def _on_look(self, look: Look) -> None:
+        if look.use is Use.EFFECT:
+            self._has_effects = True
+        elif look.use in (Use.AWAIT, Use.AWAIT_NAMES):
+            self._on_poll(look)
+        else:
+            self._looks.append(look)
+            self._used.add(look.path)
+            if look[:2] == (Use.READ, Whose.COPY):
+                self._opened.add(os.path.join(self._here.top, look.path))
+
+    def _on_poll(self, look: Look) -> None:
+        """The script sees if a call has missed a change. It may also await a call."""
+        if look.since_ns / 1e9 < self.call_began or "/." in look.path:
+            return
+        self._looks.append(look)
+        may_wait_for_files = not self._network.has_ever_sent
+        if may_wait_for_files and self._idleness.has_lasted(self.call_began):
+            self._looks.append(look_for(Need.COMPANY, f"it waits for {look.path}"))
+
+    def _on_touch(self, touch: Touch) -> None:
+        first = self._touched.get(touch.path, touch)
+        before = self._watched.get(touch.path, first).before
+        act = first.act if first.act in (Act.CLAIM, Act.UPDATE) else touch.act
+        self._touched[touch.path] = touch._replace(before=before, act=act)
+        if touch.act is not Act.APPEND:
+            self._used.add(touch.kept_as)
+
+    def note_need(self, need: Need, why: str) -> None:
+        """Learn that a call cannot go on in this process."""
+        self._looks.append(look_for(need, why))
+        self._has_effects |= bool(self.call_began and self._is_blind)
+
+    def note_error(self, error: BaseException) -> None:
+        """Learn what a call has raised. The node itself judges a lack of room."""
+        number = error.errno if isinstance(error, OSError) else 0
+        self._was_refused_room |= number in (errno.ENOSPC, errno.EDQUOT)
+
+    def has_need(self) -> bool:
+        """Return whether the next looks will include a need."""
+        self._read()
+        return any(look.use is Use.NEED for look in self._looks)
 
     def take_looks(self, has_results: bool) -> list[Look]:
         """Return what is new. With results, that includes what calls have left."""
         self._read()
-        looks = self._looks
-        self._looks = []
+        looks, self._looks = self._looks, []
+        if self._network.has_sent() or self._has_effects:
+            looks.append(EFFECT)
+            self._has_effects = False
         if has_results:
+            doubts, self._doubts = self._doubts, []
+            looks += (look_for(Need.DIRECT, d.why) for d in doubts if d.is_confirmed())
             touches = [touch for touch in self._touched.values() if touch.looks]
             looks += (look for touch in touches for look in _left_by(touch))
-            self._latest = self._take_changes()
-            for path, before, kept_as, amends, _ in self._latest:
-                if amends and path not in self._written:
-                    before = self._forgiven.get(path, before)
-                    state = "%d %d" % before[1:] if before[1:] else states.ABSENT
-                    looks.append(Look(Use.AMEND, Whose.COPY, kept_as, state))
-                self._written.add(path)
-            looks += self._looks_at_room()
+            changes = self._take_changes()
+            looks += filter(None, map(_amendment, changes.values()))
+            self._note_writes(self._written, changes)
+            if is_cut_short(self._log):
+                looks.append(Look(Use.UNKNOWN, Whose.COPY, "", "a disk was full"))
         return looks
 
-    def note_error(self, error: BaseException) -> None:
-        """Learn what a call has raised."""
-        self._was_refused_room |= isinstance(error, OSError) and error.errno in NO_ROOM
-
-    def _looks_at_room(self) -> list[Look]:
-        is_cut = is_cut_short(self._log)
-        if self._here.sight is Sight.IN_PLACE:  # Its calls fare as in a process pool.
-            return [Look(Use.UNKNOWN, Whose.SCRIPT, "", FULL)] if is_cut else []
-        is_full = is_cut or self._was_refused_room or self._lacks_room()
-        return [Look(Use.NO_ROOM, Whose.COPY, "", FULL)] if is_full else []
-
-    def _take_changes(self) -> list[Touch]:
+    def _take_changes(self) -> dict[str, Touch]:
         """Return the changes that are to go home, and count them as known."""
         touches = [t for t in {**self._watched, **self._touched}.values() if t.kept_as]
-        now = [t._replace(before=shape_of(t.path), amends=True) for t in touches]
+        now = [t._replace(before=shape_of(t.path)) for t in touches]
         held = held_files() if len(now) > WATCHED_MAX else None
         self._watched = {
             t.path: t for t in now if t.before[1:] and (held is None or t.path in held)
         }
         self._touched = {}
-        return [old for old, new in zip(touches, now) if old.before != new.before]
+        return {t.path: t for t, new in zip(touches, now) if t.before != new.before}
 
-    def drop_latest_writes(self) -> None:
-        """Remove the files that were written for the latest results."""
-        for touch in self._latest:
-            with unobserved(), suppress(OSError):
-                os.unlink(touch.path)
+    def _note_writes(self, known: dict[str, Touch], changes: dict[str, Touch]) -> None:
+        """Keep some changes, and tell the node what its own filter would have seen."""
+        known.update(changes)
+        if not (known and self._here.way):
+            return
+        words = []
+        for path, touch in {**self._watched, **self._forgiven, **self._written}.items():
+            if touch.kept_as not in self._used:
+                words.append("+" + path)
+            elif path in known and touch.act in (Act.APPEND, Act.CLAIM, Act.UPDATE):
+                words += ["=" + path] if shape_of(path)[1:] else []
+        if words != self._told:
+            self._told = words
+            with suppress(OSError, ValueError):  # Then no addition is merged.
+                tell_node("wrote", *words)
 
-    def forgive_writes(self) -> None:
+    def end_initializer(self) -> None:
         """Accept what the initializer has written, so that it delays no result."""
         self._read()
-        self._forgiven = {touch.path: touch.before for touch in self._take_changes()}
+        self._note_writes(self._forgiven, self._take_changes())
 
     def has_written(self) -> bool:
         """Return whether anything that goes home was created, changed or removed."""
-        return bool(self._written) or self._is_blind
+        is_unsure = self._is_blind or self._was_refused_room
+        return bool(self._written) or (is_unsure and self._here.has_copies)
 
     def start_anew(self, updates: Sequence[NewFile]) -> None:
         """Put the script's files in place. All that calls have written is home."""
@@ -141,19 +199,13 @@ class FileWatch:
                 put(path, update, path in self._opened, path in self._watched)
             self._take_changes()
             self._forgiven = {} if self._written else self._forgiven
-            self._written = set()
+            self._written = {}
             os.access(FORGET, os.F_OK)
         # Calls can read these without naming them again, so show them to the monitor.
         for path in self._opened.difference(self._forgiven):
             states.status_at(path)
-
-    def _lacks_room(self) -> bool:
-        """Return whether the disk is full after a write, whose error may be ignored."""
-        if not (self._latest or self._is_blind):
-            return False
-        disk = os.fstatvfs(self._log)
-        is_full = disk.f_bavail * disk.f_frsize < FULL_BYTES
-        return bool((disk.f_blocks and is_full) or (disk.f_files and not disk.f_favail))
+        if updates:
+            tell_node("given", *(update.path for update in updates))
 
 
 @unobserved()
@@ -162,3 +214,13 @@ def _left_by(touch: Touch) -> list[Look]:
     state = states.contents_at(touch.path)
     inode = status.st_ino if status else 0
     return [x._replace(use=Use.LEFT, state=state, inode=inode) for x in touch.looks]
+
+
+def _amendment(touch: Touch) -> Look | None:
+    look = Look(Use.AMEND, Whose.COPY, touch.kept_as, states.ABSENT)
+    if touch.before or touch.act is Act.APPEND:
+        return look._replace(state="changed")
+    if touch.act is Act.CLAIM and stat.S_ISDIR(sum(shape_of(touch.path)[:1])):
+        with unobserved():
+            return None if states.names_at(touch.path) else look
+    return None

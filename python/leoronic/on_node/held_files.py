@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import stat
 from contextlib import suppress
-from typing import Callable
+from typing import Callable, Iterator
 
 from ..inputs.states import LOGS
 from ..messages import NewFile
@@ -21,13 +21,21 @@ def held_files() -> set[str]:
     return _of_task(_opened_by) | _of_task(_mapped_by)
 
 
-def _of_task(files_of: Callable[[str], set[str]]) -> set[str]:
+def processes_of_task() -> Iterator[str]:
+    """Yield the folders in /proc of this task's processes."""
     session = os.getsid(0)
-    paths = files_of("self")
-    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+    yield "self"
+    for name in filter(str.isdigit, os.listdir("/proc")):
         with suppress(OSError):
-            if pid != os.getpid() and os.getsid(pid) == session:
-                paths |= files_of(str(pid))
+            if int(name) != os.getpid() and os.getsid(int(name)) == session:
+                yield name
+
+
+def _of_task(files_of: Callable[[str], set[str]]) -> set[str]:
+    paths = set()
+    for process in processes_of_task():
+        with suppress(OSError):
+            paths |= files_of(process)
     return paths
 
 

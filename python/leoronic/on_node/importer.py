@@ -14,8 +14,10 @@ from typing import Iterator, Sequence
 
 from .. import restore
 from ..messages import Source
+from .import_guard import ImportGuard
 
 IMPORT_GAP_S = 0.25  # imports that begin this close together are taken to be nested
+_GUARD = ImportGuard()
 
 
 class Importer:
@@ -32,8 +34,10 @@ class Importer:
         self._module_count = 0
         self._workspace = workspace
         self._sources: dict[str, Source] = {}
-        self._has_run_script = False
-        # Functions that a script defines are put into this empty module.
+
+    def begin(self) -> None:
+        """Take over imports. The script's functions are put into an empty module."""
+        sys.meta_path.insert(0, self)
         self._entry_point = sys.modules["__main__"]  # must stay alive
         sys.modules["__main__"] = sys.modules["__mp_main__"] = types.ModuleType(
             "__main__"
@@ -121,28 +125,14 @@ class Importer:
         """
         count = len(self._failures)
         try:
-            with _without_side_effects(), _keeping_received_values():
+            with _without_side_effects(), _keeping_received_values(), _GUARD:
                 _execute(source, module)
         except (Exception, SystemExit) as problem:
-            name = module.__name__.replace("__mp_main__", "the script")
+            name = module.__name__
             kind = type(problem).__name__
             self._failures.append(f"importing {name} raised {kind}: {problem}")
         if self._failures[count:]:
             raise ImportError(self._failures[count])
-
-    def run_script(self) -> None:
-        """Run the script's top level once, as multiprocessing's spawn method does."""
-        if self._has_run_script:
-            return
-        main = sys.modules["__main__"]
-        current = dict(vars(main))
-        vars(main).update(__name__="__mp_main__", _is_starting=True)
-        try:
-            self._repeat(self._sources["__main__"], main)
-            self._has_run_script = True
-        finally:
-            del vars(main)["_is_starting"]
-            vars(main).update(current)
 
 
 def _execute(source: Source, module: types.ModuleType) -> None:

@@ -15,15 +15,15 @@ from typing import NamedTuple
 
 from ..inputs import states
 from ..inputs.states import lies_in, status_at
-from ..messages import Look, Plan, Sight, Use, Whose, encode
+from ..messages import EFFECT, Look, Need, Plan, Use, Whose, encode, look_for
 from .surroundings import INSTALLED_PACKAGE, Surroundings
 from .system_calls import UNREPORTED, Act
 
 # A thread looks these paths up before and after what is not a call's own doing.
 PAUSE, RESUME = "/proc/leoronic/pause", "/proc/leoronic/resume"
 FORGET = "/proc/leoronic/forget"  # The files are in step with the script's again.
-POLLS, POLL_S = 3, 0.25  # so many looks at one path, over so long, are polling
-FLAG_BYTES = 64  # A larger file is not polled for its existence.
+POLLS, POLL_S = 5, 0.5  # so many looks at one path, over so long, are polling
+LOCK_BYTES = 64  # A larger file holds data.
 LOOKS_MAX = 200_000
 ADDED = "a call added tasks"
 USES = {
@@ -34,6 +34,7 @@ USES = {
     Act.APPEND: [Use.CHANGE],
     Act.REPLACE: [Use.CHANGE],
     Act.ALTER: [Use.STAT, Use.CHANGE],
+    Act.REMOVE: [Use.STAT, Use.CHANGE],
     Act.CLAIM: [Use.STAT, Use.CHANGE],
     Act.UPDATE: [Use.READ, Use.CHANGE],
 }
@@ -45,8 +46,27 @@ class Touch(NamedTuple):
     path: str
     before: tuple[int, ...]  # see `shape_of`
     kept_as: str  # the script's path to which a change goes; '' if it stays here
-    amends: bool  # The change builds on the file's contents, or on its being new.
+    act: Act
     looks: list[Look]  # to be repeated with what the call has left there
+
+
+class Doubt(NamedTuple):
+    """A call needs the real directory if it leaves a path as it is, or nearly empty."""
+
+    path: str
+    before: tuple[int, ...] | None  # None for the second case
+    why: str
+
+    def is_confirmed(self) -> bool:
+        """Return whether it has."""
+        now = shape_of(self.path)
+        return sum(now[1:2]) < LOCK_BYTES if self.before is None else now == self.before
+
+
+class NewSocket(NamedTuple):
+    """A call has made a socket."""
+
+    family: int
 
 
 def shape_of(path: str) -> tuple[int, ...]:
@@ -72,9 +92,6 @@ class LookLog:
         self._here = here
         self._sent = plan.files
         self._file = file
-        self._is_warm = bool(
-            plan.script_node
-        )  # Only then can the script act on polling.
         self._pauses: dict[int, int] = {}  # by thread: how many are open
         self._is_cut_short = False
         self._forget()
@@ -85,6 +102,7 @@ class LookLog:
         self._settled: set[tuple[Act, str]] = set()  # as given, since the last change
         # By directory and name: the first status of each path that calls have changed.
         self._before: dict[str, dict[str, os.stat_result | None]] = {}
+        self._claimed: set[str] = set()  # Calls have made these, and no one else could.
         self._replaced: set[str] = set()  # Nothing of their first contents is left.
 
     def on_act(self, thread: int, act: Act, path: str) -> None:
@@ -95,12 +113,14 @@ class LookLog:
         elif path == FORGET:
             self._forget()
         elif act is Act.CONNECT:
-            if not (self._pauses.get(thread) or (Use.UNKNOWN, ADDED) in self._noted):
-                self._remark(Use.CONNECT, path, Whose.NODE)
+            if not self._pauses.get(thread):
+                self._write(NewSocket(int(path)))
         elif act is Act.PTRACE or (act is Act.RUN and _is_privileged(path)):
-            self._remark(Use.HINDERED, path or "a debugger")
+            self._write(look_for(Need.RIGHTS, f"it starts {path or 'a debugger'}"))
         elif act is Act.HIDE:
             self._remark(Use.UNKNOWN, "a program hid which files it used")
+        elif act in (Act.LOCK, Act.TRY_LOCK, Act.CROSS):
+            self._note_sharing(act, path)
         elif not (self._here.is_irrelevant(path) or self._pauses.get(thread)):
             self._on_path(act, path)
 
@@ -110,22 +130,46 @@ class LookLog:
             interpreter = _interpreter_of(path) if act is Act.RUN else ""
             if interpreter:  # The kernel opens it without a system call.
                 self._resolve(Act.READ, interpreter)
-        if self._is_warm and act in (Act.STAT, Act.READ):
-            self._note_poll(path)
+        if act in (Act.STAT, Act.READ, Act.LIST) and self._here.has_copies:
+            if not path.endswith(".py"):  # An import that fails may be tried often.
+                self._note_poll(act, path)
 
-    def _note_poll(self, given: str) -> None:
+    def _note_poll(self, act: Act, given: str) -> None:
         now = time.monotonic()
         count, since = self._polls.get(given, (0, now))
         self._polls[given] = count + 1, since
         if count + 1 >= POLLS and now > since + POLL_S:
-            self._polls[given], path = (count, now), os.path.realpath(given)
+            self._polls[given], path = (0, now), os.path.realpath(given)
             status, (folder, name) = status_at(path), os.path.split(path)
-            is_flag = status is None or (
-                stat.S_ISREG(status.st_mode) and status.st_size < FLAG_BYTES
-            )
-            if is_flag and name not in self._before.get(folder, ()):
-                looks = self._looks(Use.AWAIT, path, status, has_climbed=False)
-                self._write(*(x for x in looks if x.whose is not Whose.SCRIPT))
+            use = Use.AWAIT_NAMES if act is Act.LIST else Use.AWAIT
+            is_own = name in self._before.get(folder, ())
+            if not (is_own or (use is Use.AWAIT and os.path.isdir(path))):
+                for look in self._looks(use, path, status, has_climbed=False):
+                    if look.whose is not Whose.SCRIPT:
+                        self._write(look._replace(since_ns=int(since * 1e9)))
+
+    def _note_sharing(self, act: Act, path: str) -> None:
+        """Note a lock, which other calls would not see, or a limit of a view."""
+        here = self._here
+        shown = os.path.relpath(path, here.top) if lies_in(path, here.top) else path
+        if act is Act.CROSS:
+            if here.sight.is_view and not here.is_irrelevant(path):
+                why = f"it makes {shown} in a way that a view does not allow"
+                self._write(Doubt(path, shape_of(path), why))
+        elif here.has_copies and "/." not in "/" + os.path.dirname(shown):  # a cache
+            why = f"it uses {shown} as a lock"
+            if act is Act.TRY_LOCK:  # HDF5 takes one on each file that it writes.
+                self._write(Doubt(path, None, why))
+            elif not path.startswith("/var/cache/"):
+                self._write(look_for(Need.DIRECT, why))
+
+    def _note_claim(self, act: Act, path: str) -> None:
+        """What is made exclusively, and removed without having held data, is a lock."""
+        if act is Act.CLAIM and not os.path.lexists(path):
+            self._claimed.add(path)
+        elif act is Act.REMOVE and path in self._claimed:
+            if Doubt(path, None, "").is_confirmed() and path not in self._before:
+                self._note_sharing(Act.LOCK, path)
 
     def _resolve(self, act: Act, given: str) -> None:
         here = self._here
@@ -148,6 +192,7 @@ class LookLog:
                     self._replaced.add(path)
                 for use in USES[act]:
                     self._note(act, use, path, has_climbed)
+                self._note_claim(act, path)
                 self._note_split(path)
                 self._note_context(act, path)
 
@@ -158,7 +203,7 @@ class LookLog:
             before = self._before[folder][name]
             now = status_at(local_copy)
             if states.state_of(before) != states.state_of(now):
-                self._remark(Use.SPLIT, name, Whose.SCRIPT)
+                self._write(look_for(Need.DIRECT, f"it uses both {name} and its copy"))
 
     def _note_context(self, act: Act, path: str) -> None:
         """Note what would lead another run of the script to another path."""
@@ -188,30 +233,26 @@ class LookLog:
         looks = self._looks(use, path, status, has_climbed)
         if len(self._noted) >= LOOKS_MAX:
             self._remark(Use.UNKNOWN, f"calls used over {LOOKS_MAX:,} files")
-        elif is_new:
+        elif is_new and act is not Act.APPEND:  # That goes to any version.
             self._noted[use, path] = bool(status)
             self._write(*looks)
         if use is Use.CHANGE or (use is Use.STAT and name in changed):
             self._before.setdefault(folder, {})[name] = status
-            kept_as = "".join(
-                x.path for x in looks if self._here.is_kept(path, x.whose)
-            )
-            is_added_to = (
-                act in (Act.APPEND, Act.CLAIM, Act.UPDATE)
-                and path not in self._replaced
-            )
-            amends = is_added_to or (Use.READ, path) in self._noted
+            kept_as = "".join(x.path for x in looks if x.whose is Whose.COPY)
+            is_real = any(x.whose is Whose.SCRIPT for x in looks) and use is Use.CHANGE
+            if is_real and act is not Act.CLAIM and not self._here.is_incidental(path):
+                self._write(EFFECT)
             if (Use.STAT, path) not in self._noted and path not in self._replaced:
                 looks = [look for look in looks if not look.whose.is_scripts]
             if kept_as or looks:
-                self._write(Touch(path, shape_of(path), kept_as, amends, looks))
+                self._write(Touch(path, shape_of(path), kept_as, act, looks))
 
     def _looks(
         self, use: Use, path: str, status: os.stat_result | None, has_climbed: bool
     ) -> list[Look]:
         here = self._here
         state = states.state_of(status)
-        if use is Use.LIST:
+        if use is Use.LIST or use is Use.AWAIT_NAMES:
             changed = self._before.get(path, {})
             names = states.names_at(path).difference(changed)
             state = states.listing_of(names.union(filter(changed.get, changed)))
@@ -220,7 +261,7 @@ class LookLog:
         inode = status.st_ino if status else 0
         looks = []
         for meant, whose in here.meanings(path, has_climbed):
-            is_original = whose is Whose.SCRIPT and here.sight is not Sight.FULL
+            is_original = whose is Whose.SCRIPT and here.sight.is_at_home
             since_ns = time.time_ns() if is_original else here.origin.since_ns
             looks.append(Look(use, whose, meant, state, digest, inode, since_ns))
         return looks

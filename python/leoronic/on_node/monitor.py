@@ -14,6 +14,7 @@ from __future__ import annotations
 import ctypes
 import os
 import signal
+import stat
 import struct
 from contextlib import suppress
 from typing import Callable, NoReturn
@@ -131,13 +132,6 @@ class StoppedThread:
             data = os.pread(self._memory.fileno(), LONGEST_PATH, address)
         return os.fsdecode(data.partition(b"\0")[0])
 
-    def port(self, argument: bytes) -> str | None:
-        """Return the port of localhost, '' for another host, or None for no host."""
-        data = os.pread(self._memory.fileno(), 24, int(argument, 16))
-        host = {2: data[4:8], 10: data[8:]}.get(data[0])  # AF_INET and AF_INET6
-        is_local = host in (b"\x7f\0\0\1", bytes(15) + b"\1")
-        return str(int.from_bytes(data[2:4], "big")) * is_local if host else None
-
     def directory(self, argument: bytes | None) -> str:
         """Return the path of a descriptor; for None, the working directory."""
         descriptor = AT_FDCWD if argument is None else int(argument, 16) & 0xFFFFFFFF
@@ -184,6 +178,8 @@ class PathMonitor:
                 if self._latest is None or thread != self._latest.id:
                     self._latest = StoppedThread(thread)
                 self._tell(self._latest, CALLS[self._row.value])
+        except FileNotFoundError:
+            pass  # It has ended, or its descriptor is not open.
         except (IndexError, OSError, OverflowError):
             if self._is_stopped(thread):  # Otherwise it has just been killed.
                 self._listener(thread, Act.HIDE, "")
@@ -193,20 +189,41 @@ class PathMonitor:
 
     def _tell(self, thread: StoppedThread, call: system_calls.SystemCall) -> None:
         arguments = thread.arguments()
+        paths = []
         for position, act in call.acts.items():
             if act is Act.HIDE or act is Act.PTRACE:
                 return self._listener(thread.id, act, "")
-            if act is Act.LIST:
-                return self._listener(thread.id, act, thread.directory(arguments[0]))
             if act is Act.CONNECT:
-                port = thread.port(arguments[1])
-                return None if port is None else self._listener(thread.id, act, port)
-            path = thread.text(arguments[position])
-            if not path:  # It means a descriptor, whose file has been opened before.
-                continue
-            if path[0] != "/":
+                return self._listener(thread.id, act, str(int(arguments[0], 16)))
+            if call.has_descriptor:
+                path = thread.directory(arguments[0])
+            else:
+                path = thread.text(arguments[position])
+            if path[:1] not in ("", "/") and not call.has_descriptor:
                 start = arguments[position - 1] if call.has_directories else None
                 path = os.path.join(thread.directory(start), path)
-            if act is Act.OPEN:
-                act = system_calls.act_of_open(int(arguments[position + 1], 16))
-            self._listener(thread.id, act, path)
+            if path[:1] == "/":  # Otherwise it is a pipe, or has been opened before.
+                paths.append(path)
+                self._listener(thread.id, _refined(act, arguments, position + 1), path)
+        if len(paths) == 2 and _may_be_refused(*paths):
+            self._listener(thread.id, Act.CROSS, paths[1])
+
+
+def _refined(act: Act, arguments: list[bytes], after: int) -> Act:
+    """Return what an act turns out to be, given the arguments after its path."""
+    if act is Act.OPEN:
+        act = system_calls.act_of_open(int(arguments[after], 16))
+        after += 1
+    if act is Act.CLAIM and not int(arguments[after], 16) & 0o077:
+        return Act.UPDATE  # Temporary files are made so.
+    is_try = act is Act.LOCK and int(arguments[after], 16) == system_calls.TRYING
+    return Act.TRY_LOCK if is_try else act
+
+
+def _may_be_refused(source: str, target: str) -> bool:
+    """An overlay moves no name to another mount, and renames no lower directory."""
+    with suppress(OSError):
+        folders = (os.path.dirname(path.rstrip("/")) for path in (source, target))
+        is_apart = len({os.stat(folder).st_dev for folder in folders}) > 1
+        return stat.S_ISDIR(os.lstat(source).st_mode) or is_apart
+    return False

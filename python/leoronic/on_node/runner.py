@@ -15,6 +15,7 @@ from typing import Callable, Mapping, Sequence, Tuple, cast
 
 from .. import restore
 from ..messages import (
+    FIRST_CALL,
     OUTSIDE,
     PROTOCOL,
     Definitions,
@@ -25,8 +26,6 @@ from ..messages import (
     Root,
     Seen,
     Source,
-    Use,
-    Whose,
     identity_of,
 )
 from ..pickling.process_state import ProcessState, adopt_variables
@@ -53,7 +52,8 @@ class InitializerError(Exception):
 class Runner:
     """Runs the calls of one process.
 
-    `problem` says why this process can run nothing at all.
+    `problem` says why this process can run nothing at all. In a fork of the script,
+    `start` calls the initializer that it has inherited.
     """
 
     def __init__(
@@ -62,51 +62,53 @@ class Runner:
         here: Surroundings,
         read_blob: Callable[[str], bytes],
         problem: str = "",
+        start: Callable[[], object] | None = None,
     ) -> None:
         self.setup_seconds = time.process_time()  # Python's own start
         self._setup = plan.setup
         self._here = here
         self._problem = problem
+        self._start = start
         # "" if the script's paths need no translation.
         self._workspace = "" if here.sight.has_real_paths else here.top
         self.stdout = DescriptorCapture(1, here.scratch)
         self.stderr = DescriptorCapture(2, here.scratch)
         faulthandler.enable(self.stderr.original)
         self._process_state = ProcessState(plan.setup)
-        here.arrange_imports(plan.setup.path)
+        self._importer = Importer(self._workspace)
+        if start is None:
+            self._process_state.begin()
+            here.arrange_imports(plan.setup.path)
+            sys.meta_path.insert(0, AsChild())
+            self._importer.begin()
         self.watch = FileWatch(here, plan, open_scratch(here.scratch))
         self._has_reported = False
-        self._is_other_python = (
-            not plan.setup.interpreter and plan.setup.python != PYTHON
-        )
-        self._compares_packages = not (
-            here.has_scripts_packages or plan.setup.requirements
-        )
-        self._modules = set(sys.modules)  # whose packages have been considered
-        self._importer = Importer(self._workspace)
-        sys.meta_path[:0] = self._importer, AsChild()
         restore.context.read_blob = read_blob
         self._definitions: dict[str, Definitions] = {}  # without their bulky parts
         self._current = ""  # the digest of those that are in force
         self._node_variables: dict[str, str | None] = {}  # that the script's replace
         self._originals: dict[str, str] = {}  # mirror -> the script's directory
-        self._is_initialized = plan.setup.initializer is None
+        self._is_initialized = plan.setup.initializer is None and start is None
         self._logged: deque[bytes] = deque()
 
     # --- before a call ----------------------------------------------------------------
 
-    def _initialize(self, request: Request) -> None:
+    def _initialize(self, request: Request | None) -> None:
         began = _own_seconds()
-        self._apply(request.definitions)
+        if request is not None:
+            self._apply(request.definitions)
         try:
-            function, args, _ = cast("Call", restore.loads(request.data))
-            function(*args)
+            if self._start is not None:
+                self._start()
+            elif request is not None:
+                function, args, _ = cast("Call", restore.loads(request.data))
+                function(*args)
         except ImportError as problem:
             raise UnfitError(str(problem)) from problem
         except BaseException as problem:
             raise InitializerError(_traceback()) from problem
         self._is_initialized = True
-        self.watch.forgive_writes()
+        self.watch.end_initializer()
         self.setup_seconds += _own_seconds() - began
 
     def _apply(self, digest: str) -> None:
@@ -123,7 +125,8 @@ class Runner:
         )
         self._process_state.defer_settings()
         try:
-            if definitions.bindings:
+            is_inherited = self._start and definitions.versions.items() <= applied
+            if definitions.bindings and not is_inherited:
                 self._load(definitions)
             self._process_state.apply_settings()
         except (Exception, SystemExit) as problem:
@@ -152,8 +155,8 @@ class Runner:
             self._map(definitions.roots)
         for package in definitions.packages:
             importlib.import_module(package)
-        if definitions.runs_script:
-            self._importer.run_script()
+        if definitions.is_for_forks and self._start is None:
+            raise ImportError("it needs a value that only the script has")
         restore.loads(definitions.bindings)
 
     @unobserved()
@@ -165,7 +168,8 @@ class Runner:
             mirror = os.path.normpath(os.path.join(self._workspace, root.place))
             if mirror != root.path:  # unlike in a directory view
                 self._originals[mirror] = root.path.rstrip("/")
-                if identity_of(root.path) != root.identity:
+                is_top = mirror == self._workspace and self._here.way  # even at home
+                if is_top or identity_of(root.path) != root.identity:
                     restore.context.moved[root.path] = mirror
 
     def _set_variables(self, variables: dict[str, str]) -> None:
@@ -184,7 +188,7 @@ class Runner:
     def _prepare(self, request: Request) -> None:
         if self._problem:
             raise UnfitError(self._problem)
-        if not self._is_initialized and self._setup.initializer is not None:
+        if not self._is_initialized:
             self._initialize(self._setup.initializer)
         if request.definitions != self._current:
             began = _own_seconds()
@@ -210,10 +214,13 @@ class Runner:
         began = time.perf_counter()
         self._importer.take_seconds()
         is_loaded = False
+        if request.id == FIRST_CALL:
+            self._process_state.add_first_settings()
         try:
             function, args, kwargs = cast("Call", restore.loads(request.data))
             is_loaded = True
             self._process_state.apply_settings()
+            self.watch.call_began = time.monotonic()
             data = self._dump(function(*args, **kwargs))
             stack = ""
         except BaseException as problem:  # Even SystemExit belongs to the caller.
@@ -226,6 +233,7 @@ class Runner:
 
                 problem = TaskDied(f"the call can't be unpickled: {problem!r}")
             data = self._dump_error(problem)
+        self.watch.call_began = 0.0
         importing = self._importer.take_seconds()  # The next call will not need this.
         self.setup_seconds += importing
         seconds = max(0.0, time.perf_counter() - began - importing)
@@ -257,15 +265,9 @@ class Runner:
         """Describe what is new. `is_quiet` means that no call is running."""
         flush_streams()
         looks = self.watch.take_looks(bool(results)) if checks_files else []
-        versions = self._new_versions() if self._compares_packages and results else {}
-        if results and self._is_other_python:
-            versions["Python"], self._is_other_python = PYTHON, False
-        node = os.environ.get("LEORONIC_NODE", "")
         seen = None
-        notes = restore.context.notes
-        if checks_files and (looks or versions or notes or not self._has_reported):
-            told = tuple(notes.pop(0) for _ in range(len(notes)))
-            seen = Seen(node, self._here.sight, looks, versions, told)
+        if checks_files and (looks or not self._has_reported):
+            seen = Seen(os.environ.get("LEORONIC_NODE", ""), self._here.sight, looks)
             self._has_reported = True
         return Report(
             results=results,
@@ -278,37 +280,6 @@ class Runner:
             logged=tuple(self._logged.popleft() for _ in range(len(self._logged))),
             seen=seen,
         )
-
-    def refuse_if_spoiled(self, report: Report) -> None:
-        """Raise UnfitError if a call has lacked room, or a path above its workspace.
-
-        The files that it has written are removed first. Those of a task go home before
-        the script can object, and the script may be gone.
-        """
-        for look in report.seen.looks if report.seen else ():
-            if look.use is Use.NO_ROOM:
-                self.watch.drop_latest_writes()
-                raise UnfitError(look.state)
-            if (
-                look.whose is Whose.MISPLACED
-                and not look.state
-                and self._here.is_at_script(look.path)
-            ):
-                self.watch.drop_latest_writes()
-                raise UnfitError(f"it does not see {look.path}")
-
-    def _new_versions(self) -> dict[str, str]:
-        """Return the versions of the packages imported since the last time."""
-        if len(sys.modules) == len(self._modules):
-            return {}
-        with unobserved():
-            from ..inputs.package_versions import version_of
-
-            known, self._modules = self._modules, set(sys.modules)
-            tops = (name for name in self._modules - known if "." not in name)
-            own = {name for each in self._definitions.values() for name in each.sources}
-            versions = {name: version_of(name) for name in tops if name not in own}
-        return {name: version for name, version in versions.items() if version}
 
 
 def _traceback() -> str:

@@ -8,9 +8,9 @@ import sys
 from functools import lru_cache
 from typing import Iterator, Sequence
 
-from ..inputs.states import lies_in, status_at
+from ..inputs.states import TEMPORARY, lies_in, status_at
 from ..messages import OUTSIDE, ScriptSite, Sight, Whose, identity_of
-from ..shared.handover import WAY_VARIABLE
+from ..shared.handover import WAY_VARIABLE, WHOLE_AT_HOME
 
 CALLERS_ROOT = "/.leoronic/caller"  # in a full view; see node/view/server/mount_plan.py
 # The kernel's files, caches and the system's libraries.
@@ -25,15 +25,18 @@ IN_PACKAGE = re.compile(
     r"(.*/(?:site|dist)-packages/[^/]+)/(?!__init__\.py$)(?:.*\.(?:py|so[.\d]*)|[^.]*)$"
 )
 INSTALLED = "/usr", "/bin", "/sbin", "/etc", "/var/lib/dpkg", "/snap", "/nix"
+DIRECT = "direct"
+SIGHTS = {"full": Sight.FULL, WHOLE_AT_HOME: Sight.FULL_AT_HOME, DIRECT: Sight.IN_PLACE}
 
 
 class Surroundings:
     """Create it in the task's workspace. It may change to the script's directory."""
 
-    def __init__(self, origin: ScriptSite) -> None:
+    def __init__(self, origin: ScriptSite, way: str = "") -> None:
         self.origin = origin
-        self.way = os.environ.pop(WAY_VARIABLE, "")  # "" with no_send
+        self.way = way or os.environ.pop(WAY_VARIABLE, "")  # "" with no_send
         self.sight = _sight(origin, self.way)
+        self.has_copies = self.sight is not Sight.IN_PLACE
         self.workspace = os.getcwd()
         self.root = ""  # the private folder that stands for / above a plain workspace
         if self.way == "plain" and self.workspace.endswith("/root" + origin.directory):
@@ -43,6 +46,8 @@ class Surroundings:
         self.scratch = self.workspace  # a folder for files without a name
         if self.sight is Sight.IN_PLACE:
             os.chdir(origin.directory)
+        if self.sight.is_full:  # Otherwise it would be dropped.
+            os.environ["TMPDIR"] = origin.temporary
         self.top = os.getcwd()  # what stands for the script's directory
         self.state = os.environ.get("LEORONIC_HOME") or os.devnull
         library = re.escape(os.path.dirname(os.__file__))
@@ -99,10 +104,11 @@ class Surroundings:
         """Return whether a path is a directory that every process is sure to have."""
         return lies_in(self.top, path) or lies_in(self._home, path)
 
-    def is_kept(self, path: str, whose: Whose) -> bool:
-        """Return whether a change to a path goes home when the task ends."""
-        is_setting = path.startswith(self._home + "/.") and not lies_in(path, self.top)
-        return whose is Whose.COPY and (not is_setting or self._is_named(path))
+    def is_incidental(self, path: str) -> bool:
+        """Return whether a path is probably a temporary file, a cache or a setting."""
+        return not lies_in(path, self.top) and (
+            "/." in path or lies_in(path, *TEMPORARY)
+        )
 
     def meanings(self, path: str, has_climbed: bool) -> Iterator[tuple[str, Whose]]:
         """Yield the script's paths that one here stands for, or may stand for.
@@ -119,8 +125,9 @@ class Surroundings:
                 yield path, Whose.SCRIPT
             elif self._is_named(path):
                 yield path, Whose.NODE
-        elif self.sight is Sight.FULL:
-            whose = Whose.COPY if _is_served(path) else Whose.NODE
+        elif self.sight.is_full:
+            own = Whose.SCRIPT if self.sight.is_at_home else Whose.NODE
+            whose = Whose.COPY if _is_served(path) else own
             yield path[len(CALLERS_ROOT) * lies_in(path, CALLERS_ROOT) :] or "/", whose
         elif self.sight.has_real_paths:
             yield path, Whose.SCRIPT
@@ -159,15 +166,14 @@ class Surroundings:
 
 
 def _sight(origin: ScriptSite, way: str) -> Sight:
-    if way == "full":
-        return Sight.FULL
+    if way in SIGHTS:
+        return SIGHTS[way]
     if way in ("local", "directory"):  # The view covers the directory itself.
         above = identity_of(os.path.dirname(origin.directory))
         is_at_home = way == "local" or above == origin.identity_above
         return Sight.VIEW_AT_HOME if is_at_home else Sight.DIRECTORY
-    if identity_of(origin.directory) != origin.identity:
-        return Sight.PLAIN
-    return Sight.IN_PLACE if origin.is_in_place else Sight.PLAIN_AT_HOME
+    is_at_home = identity_of(origin.directory) == origin.identity
+    return Sight.PLAIN_AT_HOME if is_at_home else Sight.PLAIN
 
 
 @lru_cache(maxsize=None)

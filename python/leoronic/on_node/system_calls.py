@@ -19,13 +19,17 @@ class Act(Enum):
     STAT = auto()
     READ = auto()
     RUN = auto()
-    LIST = auto()  # The argument is a descriptor.
-    APPEND = auto()  # changes a file without learning anything about it
-    REPLACE = auto()  # likewise, and leaves nothing of it
-    ALTER = auto()  # STAT, then APPEND
-    CLAIM = auto()  # the same, but it fails if the path exists
-    UPDATE = auto()  # READ, then APPEND
-    CONNECT = auto()  # The argument is an address.
+    LIST = auto()
+    APPEND = auto()  # adds to a file without learning anything about it
+    REPLACE = auto()  # leaves nothing of a file, and learns nothing about it
+    ALTER = auto()  # STAT, and then a change
+    REMOVE = auto()  # a kind of that
+    CLAIM = auto()  # another kind, which fails if the path exists
+    UPDATE = auto()  # READ, and then a change
+    CROSS = auto()  # is told of the target of a rename or link that a view may refuse
+    LOCK = auto()  # waits for a lock on a descriptor
+    TRY_LOCK = auto()  # takes an exclusive one if it is free
+    CONNECT = auto()  # makes a socket; the path is its family
     HIDE = auto()  # Files may be used without a system call from now on.
     PTRACE = auto()  # fails in a process that is being monitored
 
@@ -38,6 +42,8 @@ class SystemCall(NamedTuple):
     acts: dict[int, Act]  # by the position of the path among the arguments
     exemptions: tuple[tuple[int, int], ...] = ()  # positions, with values that pass
     only_with: int = 0  # a bit of the first argument, without which it passes
+    only_for: tuple[int, ...] = ()  # values of the second, without which it passes
+    has_descriptor: bool = False  # That is its first argument, in place of a path.
 
     @property
     def has_directories(self) -> bool:
@@ -52,6 +58,7 @@ AT_EMPTY_PATH = 0x1000  # turns fstatat into fstat
 # An absolute path needs no directory, so that argument can carry this mark instead.
 UNREPORTED = 0x7FFFFF4C
 MARKED = 0, UNREPORTED
+TRYING = 6  # LOCK_EX | LOCK_NB
 CALLS = (
     SystemCall("io_uring_setup", (425, 425, 425, 425), {0: Act.HIDE}),  # must be first
     SystemCall("openat", (257, 295, 322, 56), {1: Act.OPEN}, (MARKED,)),
@@ -74,13 +81,13 @@ CALLS = (
     SystemCall("chdir", (80, 12, 12, 49), {0: Act.STAT}),
     SystemCall("execve", (59, 11, 11, 221), {0: Act.RUN}),
     SystemCall("execveat", (322, 358, 387, 281), {1: Act.RUN}),
-    SystemCall("getdents", (78, 141, 141, 0), {0: Act.LIST}),
-    SystemCall("getdents64", (217, 220, 217, 61), {0: Act.LIST}),
-    SystemCall("mkdir", (83, 39, 39, 0), {0: Act.ALTER}),
-    SystemCall("mkdirat", (258, 296, 323, 34), {1: Act.ALTER}),
-    SystemCall("rmdir", (84, 40, 40, 0), {0: Act.ALTER}),
-    SystemCall("unlink", (87, 10, 10, 0), {0: Act.ALTER}),
-    SystemCall("unlinkat", (263, 301, 328, 35), {1: Act.ALTER}),
+    SystemCall("getdents", (78, 141, 141, 0), {0: Act.LIST}, has_descriptor=True),
+    SystemCall("getdents64", (217, 220, 217, 61), {0: Act.LIST}, has_descriptor=True),
+    SystemCall("mkdir", (83, 39, 39, 0), {0: Act.CLAIM}),
+    SystemCall("mkdirat", (258, 296, 323, 34), {1: Act.CLAIM}),
+    SystemCall("rmdir", (84, 40, 40, 0), {0: Act.REMOVE}),
+    SystemCall("unlink", (87, 10, 10, 0), {0: Act.REMOVE}),
+    SystemCall("unlinkat", (263, 301, 328, 35), {1: Act.REMOVE}),
     SystemCall("symlink", (88, 83, 83, 0), {1: Act.ALTER}),
     SystemCall("symlinkat", (266, 304, 331, 36), {2: Act.ALTER}),
     SystemCall("link", (86, 9, 9, 0), {0: Act.READ, 1: Act.ALTER}),
@@ -94,7 +101,11 @@ CALLS = (
     SystemCall("fchmodat", (268, 306, 333, 53), {1: Act.ALTER}),
     SystemCall("utimensat", (280, 320, 348, 88), {1: Act.ALTER}),
     SystemCall("utimensat_time64", (0, 412, 412, 0), {1: Act.ALTER}),
-    SystemCall("connect", (42, 362, 283, 203), {1: Act.CONNECT}),
+    SystemCall("ftruncate", (77, 194, 194, 46), {0: Act.ALTER}, has_descriptor=True),
+    # LOCK_SH, LOCK_EX and TRYING; then F_SETLKW and its variants
+    SystemCall("flock", (73, 143, 143, 32), {0: Act.LOCK}, (), 0, (1, 2, TRYING), True),
+    SystemCall("fcntl", (72, 221, 221, 25), {0: Act.LOCK}, (), 0, (7, 14, 38), True),
+    SystemCall("socket", (41, 359, 281, 198), {0: Act.CONNECT}),
     SystemCall("ptrace", (101, 26, 26, 117), {0: Act.PTRACE}),
     # CLONE_UNTRACED, as in a sanitizer. The filter would fail that child's calls.
     SystemCall("clone", (56, 120, 120, 220), {0: Act.PTRACE}, only_with=0x800000),
@@ -114,9 +125,9 @@ def act_of_open(flags: int) -> Act:
         return Act.CLAIM
     if flags & os.O_TRUNC:
         return Act.REPLACE
-    if flags & os.O_WRONLY:
+    if flags & os.O_WRONLY and flags & os.O_APPEND:
         return Act.APPEND
-    return Act.UPDATE if flags & (os.O_RDWR | os.O_CREAT) else Act.READ
+    return Act.UPDATE if flags & (os.O_ACCMODE | os.O_CREAT) else Act.READ
 
 
 def filter_program() -> bytes:
@@ -132,6 +143,13 @@ def filter_program() -> bytes:
             if call.only_with:
                 load = LOAD, 0, 0, ARGUMENTS_AT
                 then[:0] = load, (IF_SET, 1, 0, call.only_with), (RETURN, 0, 0, ALLOW)
+            if call.only_for:
+                tests = enumerate(reversed(call.only_for), 1)
+                then[:0] = (
+                    (LOAD, 0, 0, ARGUMENTS_AT + 8),
+                    *reversed([(IF_EQUAL, far, 0, value) for far, value in tests]),
+                    (RETURN, 0, 0, ALLOW),
+                )
             if call.numbers[column]:
                 block += [(IF_EQUAL, 0, len(then), call.numbers[column]), *then]
         block.append((RETURN, 0, 0, ALLOW))

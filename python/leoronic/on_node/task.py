@@ -16,13 +16,15 @@ import sys
 import threading
 import time
 from contextlib import suppress
-from typing import BinaryIO
+from typing import BinaryIO, NoReturn
 
+from .. import restore
 from ..messages import (
     CALL_RAISED,
     OUTSIDE,
     PROGRAM,
     Broken,
+    Need,
     Plan,
     Report,
     Request,
@@ -33,17 +35,23 @@ from ..messages import (
     Whose,
     encode,
 )
+from .file_watch import tell_node
 from .runner import InitializerError, Runner, UnfitError
 from .surroundings import Surroundings
 
 OUTPUT_S = 0.5  # how often a long call's output is copied to the task's stderr
+GAVE_UP = 2  # a task's exit code if its node could not be told of a need
+# The names of the node's Lack. For any other need, the script adds a new task.
+LACKS = {Need.HOME: "HOME", Need.DIRECT: "DIRECT", Need.COMPANY: "DIRECT"}
 
 
 class ReportWriter:
     """Writes a task's reports to stdout, and what its calls print to stderr."""
 
-    def __init__(self, runner: Runner) -> None:
+    def __init__(self, runner: Runner, here: Surroundings) -> None:
         self._runner = runner
+        self._here = here
+        restore.context.give_up = self._give_up
         self._lock = threading.Lock()
         self._stdout: BinaryIO = open(runner.stdout.original, "wb", closefd=False)
         self._stderr: BinaryIO = open(runner.stderr.original, "wb", closefd=False)
@@ -53,9 +61,32 @@ class ReportWriter:
         while True:
             time.sleep(OUTPUT_S)
             with self._lock:
-                report = self._runner.report([], is_quiet=False, checks_files=False)
+                has_need = self._runner.watch.has_need()
+                report = self._runner.report([], is_quiet=False, checks_files=has_need)
+                self._check(report)
                 if report.stdout or report.stderr or report.logged:
                     self._write(report, report.stdout + report.stderr)
+
+    def _give_up(self, need: Need, why: str) -> None:
+        with self._lock:
+            self._runner.watch.note_need(need, why)
+            self._check(self._runner.report([], is_quiet=False))
+
+    def _check(self, report: Report) -> None:
+        """End this run if it has lacked something. The script would be too late."""
+        for look in report.seen.looks if report.seen else ():
+            if look.use is Use.NEED:
+                lack = LACKS.get(Need(look.path), "VERSION")
+                self._end_void(report, lack, look.state)
+            is_misplaced = look.whose is Whose.MISPLACED and not look.state
+            if is_misplaced and self._here.is_at_script(look.path):
+                self._end_void(report, "VERSION", f"it does not see {look.path}")
+
+    def _end_void(self, report: Report, lack: str, why: str) -> NoReturn:
+        self._write(report._replace(results=[], stdout=b"", stderr=b""), _text(why))
+        with suppress(OSError, ValueError):  # A borrowed node has no control port.
+            tell_node("void", lack, why)
+        os._exit(GAVE_UP)
 
     def _write(self, message: object, printed: bytes) -> None:
         self._stdout.write(encode(message))
@@ -68,11 +99,7 @@ class ReportWriter:
         """Record a result at once, so that it survives a crash of the next call."""
         with self._lock:
             report = _without_waits(self._runner.report([result], is_quiet=True))
-            try:
-                self._runner.refuse_if_spoiled(report)
-            except UnfitError:
-                self._write(report._replace(results=[], stdout=b"", stderr=b""), b"")
-                raise
+            self._check(report)
             self._write(report, report.stdout + report.stderr + _text(result.traceback))
 
     def add_failure(self, message: Unfit | Broken, text: str) -> None:
@@ -104,9 +131,9 @@ def _text(text: str) -> bytes:
     return text.encode("utf-8", "replace")
 
 
-def run_calls(runner: Runner, requests: list[Request]) -> int:
+def run_calls(runner: Runner, here: Surroundings, requests: list[Request]) -> int:
     """Run calls in order, and return the task's exit code."""
-    journal = ReportWriter(runner)
+    journal = ReportWriter(runner, here)
     code = 0
     for request in requests:
         try:
@@ -216,6 +243,6 @@ def main() -> int:
             blob.seek(0)
             return blob.read()
 
-    code = run_calls(Runner(plan, here, read_blob, problem), plan.calls[name])
+    code = run_calls(Runner(plan, here, read_blob, problem), here, plan.calls[name])
     _prepare_for_exit()
     return code

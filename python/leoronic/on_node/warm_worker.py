@@ -15,8 +15,9 @@ import sys
 import threading
 import time
 from collections import OrderedDict, deque
-from typing import NoReturn
+from typing import Callable, NoReturn
 
+from .. import restore
 from ..messages import (
     LENGTH,
     LINK_LOST,
@@ -25,13 +26,13 @@ from ..messages import (
     BlobAt,
     Broken,
     Hello,
+    Need,
     NewFile,
     Outdated,
     Plan,
     Ready,
     Request,
     Result,
-    Sight,
     Unfit,
     WantBlob,
     digest_of,
@@ -41,7 +42,7 @@ from ..shared import control
 from .observers import open_scratch
 from .own_reading import unobserved
 from .runner import InitializerError, Runner, UnfitError
-from .surroundings import Surroundings
+from .surroundings import DIRECT, Surroundings
 
 REPORT_MS = 150  # how often a batch that is still running is reported on
 HAND_BACK_S = 0.25  # a batch is meant to take less; then others may be idle
@@ -52,7 +53,8 @@ CACHED_BLOBS, CACHED_BYTES = 200, 1 << 30  # each is an open file without a name
 class ScriptConnection:
     """Messages to and from the script. The process ends if the script is lost."""
 
-    def __init__(self, sock: socket.socket) -> None:
+    def __init__(self, sock: socket.socket, last_words: bytes = b"") -> None:
+        self._last_words = last_words  # for its output, if the script is lost
         self.socket = sock
         self._file = sock.makefile("rb")
         self._task_output = os.dup(1)
@@ -82,7 +84,7 @@ class ScriptConnection:
 
     def give_up(self) -> NoReturn:
         """End at once, even in the middle of a call whose result nobody can receive."""
-        os.write(self._task_output, LINK_LOST)
+        os.write(self._task_output, self._last_words)
         os._exit(0)
 
 
@@ -164,12 +166,14 @@ class WarmWorker:
         plan: Plan,
         here: Surroundings,
         problem: str = "",
+        start: Callable[[], object] | None = None,
     ) -> None:
         self._connection = connection
         self._plan = plan
-        self._has_copies = here.sight is not Sight.IN_PLACE
+        self._has_copies = here.has_copies
         self._blobs = Blobs(connection)
-        self._runner = Runner(plan, here, self._blobs.read, problem)
+        self._runner = Runner(plan, here, self._blobs.read, problem, start)
+        restore.context.give_up = self._give_up
         self._blobs.folder = here.scratch
         self._lock = threading.Lock()  # for the next three, and the order of reports
         self._waiting: deque[Request] = deque()
@@ -204,16 +208,21 @@ class WarmWorker:
                 self._connection.send(last)
 
     def _update(self, updates: list[NewFile]) -> None:
-        paths = ["./" + each.path for each in updates]
-        run = os.environ.get("LEORONIC_RUN", "")
         try:
             self._runner.watch.start_anew(updates)
-            if updates:
-                with unobserved():
-                    control.ask("pool_given", run, *paths)
         except (OSError, ValueError):
             self._connection.send(Outdated())
             self._connection.receive()  # until the script ends this process
+
+    def _give_up(self, need: Need, why: str) -> None:
+        """Send the finished results, then the need, and wait to be ended."""
+        with self._lock:
+            if self._began is None:  # No call is concerned.
+                return
+            self._report(hands_back=True)
+            self._runner.watch.note_need(need, why)
+            self._report(hands_back=True)
+        threading.Event().wait()
 
     def _run_batch(self, batch: Batch) -> Ready | None:
         request = batch.requests[0]
@@ -272,13 +281,13 @@ def serve_from_node(plan: Plan, here: Surroundings, problem: str) -> int:
     run = os.environ["LEORONIC_RUN"]
     sock = control.connect("pool_join", plan.script_node, task, *[run] * bool(here.way))
     control.await_joined(sock)
-    connection = ScriptConnection(sock)
+    connection = ScriptConnection(sock, LINK_LOST)
     connection.send(Hello(run, os.environ["LEORONIC_NODE"]))
     return WarmWorker(connection, plan, here, problem).serve()
 
 
-def serve_locally(descriptor: int) -> int:
-    """Work for the parent process, which sends the plan first."""
+def serve_locally(descriptor: int, start: Callable[[], object] | None = None) -> int:
+    """Work for a script whose child this is. It sends the plan first."""
     os.set_inheritable(descriptor, False)
     sock = socket.socket(fileno=descriptor)
     sock.setblocking(True)
@@ -287,6 +296,7 @@ def serve_locally(descriptor: int) -> int:
     assert isinstance(plan, Plan)
     import tempfile
 
-    here = Surroundings(plan.origin)
+    here = Surroundings(plan.origin, DIRECT)
     here.scratch = tempfile.gettempdir()
-    return WarmWorker(connection, plan, here).serve()
+    os.environ.setdefault("LEORONIC_NODE", plan.script_node)
+    return WarmWorker(connection, plan, here, start=start).serve()

@@ -11,8 +11,8 @@ from typing import Iterable, Mapping
 
 from .. import modules, restore
 from ..messages import PROTOCOL, Definitions, Source
-from . import pickler, remaking
-from .process_state import variables_in
+from . import pickler
+from .process_state import variables_in, without_secrets
 from .reachable import READS_VARIABLES, Binding, Reachable, is_code
 from .uses import Blob, Reduction, Uses
 
@@ -77,9 +77,9 @@ def export(snapshot: Reachable) -> dict[str, Blob]:
         packages=snapshot.packages,
         late_imports=tuple(snapshot.late_imports),
         python=snapshot.python,
-        variables=variables,
+        variables=without_secrets(variables),
         roots=snapshot.roots,
-        runs_script=not snapshot.uses.imported.isdisjoint(modules.MAIN_NAMES),
+        is_for_forks=bool(snapshot.uses.obstacle),
         absent=tuple(snapshot.absent),
         versions=versions,
         bindings=pickler.pack(packer, _steps(snapshot, versions), uses, paths),
@@ -98,19 +98,12 @@ def _steps(snapshot: Reachable, versions: Mapping[str, str]) -> tuple[Reduction,
         module for module, _ in snapshot.uses.code if module
     }
     imports = [Reduction(restore.find, module) for module in sorted(own)]
-    checks = [
-        Reduction(remaking.check, _owner(one.owner), *one[1:])
-        for one in snapshot.unsent.values()
-    ]
-    return (*imports, *(_step(b, versions[b.identity]) for b in ordered), *checks)
-
-
-def _owner(owner: object) -> object:
-    return Reduction(restore.find, owner) if type(owner) is str else owner
+    return (*imports, *(_step(b, versions[b.identity]) for b in ordered))
 
 
 def _step(binding: Binding, version: str) -> Reduction:
-    owner = _owner(binding.owner)
+    owner = binding.owner
+    owner = Reduction(restore.find, owner) if type(owner) is str else owner
     names = binding.identity.encode(), version.encode()
     return Reduction(restore.bind, *names, owner, binding.name, binding.value)
 
@@ -124,6 +117,5 @@ def _sources(snapshot: Reachable) -> dict[str, Source]:
         names += [n for n in sys.modules if modules.top_level(n) == "cloudpickle"]
     found = {name: modules.source_of(name) for name in sorted(names)}
     sources = {name: source for name, source in found.items() if source is not None}
-    if uses.imported.isdisjoint(modules.MAIN_NAMES):
-        sources["__main__"] = sources["__main__"]._replace(text="")
+    sources["__main__"] = sources["__main__"]._replace(text="")
     return {**snapshot.unloaded, **sources}

@@ -4,16 +4,17 @@
    through a method, is sent with its current value.
 2. A call that is named like a setter, such as `plt.style.use("ggplot")`, is repeated,
    provided that a spawned process would repeat it and its arguments are still known.
-3. Any other setter gives a warning. So does any other call of an installed package that
-   has no result, and a `with` block of one that the script is in.
+3. After any other setter, calls run in a fork of the script. So they do after any other
+   call of an installed package that has no result and is not named like output, and
+   inside a `with` block of one. Matplotlib's rcParams are read instead.
 4. An installed module that is imported only to change another library is imported.
 
 All of this happens only in workers that import the library. Add no names below: each
 spelling that works teaches users to trust the next, and the initializer always works.
 
 A setter is not repeated behind the main guard, or in a loop, a `try` or a notebook. A
-`with` block that has `as` gets no warning. For numpy, pandas and scikit-learn, rule 3
-covers other calls only if a spawned process would run them.
+`with` block that has `as` is taken for a file's. For numpy, pandas and scikit-learn,
+rule 3 covers other calls only if a spawned process would run them.
 """
 
 from __future__ import annotations
@@ -43,6 +44,11 @@ SETTER = re.compile(
     r"|((un)?register|use|enable|disable|config(ure)?|update)(_.*)?|(add|install)_.*"
 )
 GETTER = re.compile(r"get\w*(context|config|settings|options)")
+OUTPUT = re.compile(
+    r"(im)?(save|write|dump|show|print|pp|plot|display|download|close|assert).*"
+    r"|to_.*|log(_.*)?|debug|info|warn(ing)?|error|echo|secho|tqdm"
+)
+OF_RC_PARAMS = re.compile(r"matplotlib\.(use|rc\w*|(pyplot\.)?style\.\w+|pyplot\.\w+)")
 SEEDING = re.compile(r".*seed.*|set_(rng_)?state")  # Workers must not draw alike.
 MUTATORS = frozenset(
     "add append clear discard extend insert pop remove setdefault update".split()
@@ -67,8 +73,11 @@ class LibraryPath(NamedTuple):
         return LibraryPath(self.module, (*self.path, step))
 
 
-def all_settings() -> list[Setting]:
-    """Return the settings of this process. Values come last, since they are current."""
+def all_settings(is_spawning: bool) -> list[Setting]:
+    """Return the settings of this process. Values come last, since they are current.
+
+    If the user `is_spawning`, no fork is needed for what a spawned process would lack.
+    """
     history = PastSteps()
     # A whole table may be a cache, which a package fills in functions that never ran.
     has_run = {step.scope for step in history.steps}
@@ -81,7 +90,7 @@ def all_settings() -> list[Setting]:
     }
     values = (_value_at(places[label]) for label in sorted(places))
     imports = [one for top in history.scopes.values() for one in _imports_of(top)]
-    calls = [*_calls_in(history), *_blocks_around(history)]
+    calls = list(_calls_in(history, is_spawning))
     return [*imports, *calls, *settings.current(), *filter(None, values)]
 
 
@@ -241,42 +250,60 @@ def _function_of(node: ast.stmt, scope: CodeScope) -> LibraryPath | None:
     return None if getattr(place.get(), "__module__", "") == "abc" else place
 
 
-def _calls_in(history: PastSteps) -> Iterator[Setting]:
+def _calls_in(history: PastSteps, is_spawning: bool) -> Iterator[Setting]:
     has_guard = any(map(statements.is_main_guard, history.scopes["__main__"].tree.body))
-    number = 0
+    unrepeated = [] if is_spawning else list(_blocks_around(history))
+    number = 0  # The keys of stored results rest on the numbers.
     for step in history.steps:
         place = _function_of(step.node, step.scope)
         if place is None:
             continue
         is_spawned = has_guard if step.origin == "__main__" else bool(step.origin)
-        if SETTER.fullmatch(str(place.path[-1])):
-            arguments = _arguments_of(step)
-        elif is_spawned and not modules.is_standard(place.module):
-            arguments = None
-        else:
-            yield from _warning_of(place, step)
-            continue
-        number += 1
-        for package in _affected_by(place):
-            call = *place, arguments, step.origin, number
-            yield Setting(package, settings.repeat, call)
+        is_setter = bool(SETTER.fullmatch(str(place.path[-1])))
+        is_counted = is_setter or (is_spawned and not modules.is_standard(place.module))
+        number += is_counted
+        arguments = _arguments_of(step) if is_setter else None
+        if arguments is not None:
+            for package in _affected_by(place):
+                call = *place, arguments, step.origin, number
+                yield Setting(package, settings.repeat, call)
+        elif is_spawned or not is_spawning:
+            if is_counted or _may_hide_state(place):
+                unrepeated.append((place, step.origin))
+    yield from _in_place_of(unrepeated)
 
 
-def _blocks_around(history: PastSteps) -> Iterator[Setting]:
+def _blocks_around(history: PastSteps) -> Iterator[tuple[LibraryPath, str]]:
     for step in filter(history.is_inside, history.steps):
         for item in getattr(step.node, "items", ()):
             if isinstance(item.context_expr, ast.Call) and item.optional_vars is None:
                 place = _place_of(item.context_expr.func, step.scope)
-                if place is not None and _is_repeatable(place):
-                    yield from _warning_of(place, step._replace(origin=""))
+                if (
+                    place is not None
+                    and _is_repeatable(place)
+                    and _may_hide_state(place)
+                ):
+                    yield place, ""
 
 
-def _warning_of(place: LibraryPath, step: Step) -> Iterator[Setting]:
-    """These take no number, since the keys of stored results rest on the numbers."""
+def _may_hide_state(place: LibraryPath) -> bool:
     package = modules.top_level(place.module)
-    if not (package in settings.LIBRARIES or modules.is_standard(package)):
-        call = *place, None, step.origin, settings.label(*place)
-        yield Setting(package, settings.repeat, call)
+    return not (package in settings.LIBRARIES or modules.is_standard(package))
+
+
+def _in_place_of(calls: list[tuple[LibraryPath, str]]) -> Iterator[Setting]:
+    """Yield the settings for calls that cannot be repeated, each with its origin."""
+    reads_rc_params = False
+    for place, origin in dict.fromkeys(calls):
+        label = settings.label(*place)
+        if OUTPUT.fullmatch(str(place.path[-1])):
+            continue
+        if OF_RC_PARAMS.fullmatch(label):
+            reads_rc_params = True
+            continue
+        for package in _affected_by(place):
+            yield Setting(package, settings.need_fork, (f"call of {label}", origin))
+    yield from settings.of_matplotlib() if reads_rc_params else ()
 
 
 def _arguments_of(step: Step) -> settings.Arguments | None:

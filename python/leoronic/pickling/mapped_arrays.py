@@ -6,7 +6,6 @@ parts of one array without sharing its file.
 
 from __future__ import annotations
 
-import warnings
 from typing import TYPE_CHECKING, Iterable, Iterator, Sequence, Tuple, cast
 
 from ..messages import digest_of
@@ -17,8 +16,8 @@ if TYPE_CHECKING:
 # A bit for each element, the values of those marked, and a digest of their old ones.
 Change = Tuple[bytes, ...]
 OVERWRITTEN = (
-    "calls have changed the same element of a memory-mapped array, and only the last "
-    "change is kept. Give each call its own elements, or return the values"
+    "calls have changed the same element of a memory-mapped array, each in its own "
+    "copy. Give each call its own elements, or return the values"
 )
 ARRAY_TYPES = frozenset(["ndarray", "memmap", "recarray", "matrix"])
 
@@ -68,7 +67,7 @@ class MappedArrays:
                 new = numpy.frombuffer(values, column.dtype.newbyteorder("<"))
                 cells = marks.astype(bool).reshape(column.shape)
                 if old and old[0] != _digest(column[cells]):
-                    warnings.warn(OVERWRITTEN, stacklevel=1)
+                    raise RuntimeError(OVERWRITTEN)
                 column[cells] = new
 
 

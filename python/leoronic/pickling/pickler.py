@@ -59,13 +59,10 @@ SINGLETON_TYPES = frozenset(
     "Random RandomState MPContext _Environ TextIOWrapper OutStream "
     "_MISSING_TYPE".split()
 )
-LOCAL_HANDLES = (
-    "multiprocessing.managers.BaseProxy",
-    "multiprocessing.connection.Connection",
-)
+PROXY = "multiprocessing.managers.BaseProxy"
+CONNECTION = "multiprocessing.connection.Connection"
 Reducers = Dict[type, Callable[[object], "tuple[object, ...]"]]
 
-_sentinels: dict[object, str] = {}  # bare objects in globals, with their tokens
 _obstacles: weakref.WeakKeyDictionary[type, str] = weakref.WeakKeyDictionary()
 class_addresses: set[str] = set()  # of the classes that libraries may name by id()
 
@@ -97,19 +94,23 @@ def obstacle_to_copying(cls: type) -> str:
 
 
 def comes_from_source(cls: type) -> bool:
-    """Return whether a node makes one of the user's classes by running its module."""
+    """Return whether one of the user's classes is found by name, and not copied."""
     if not is_named(cls):
         return False
     if cls.__module__ in modules.MAIN_NAMES:
-        script = getattr(sys.modules["__main__"], "__file__", None) or ""
-        return bool(obstacle_to_copying(cls)) and os.path.isfile(script)
+        return bool(obstacle_to_copying(cls))
     return modules.is_unedited(cls.__module__)
 
 
 @functools.lru_cache(maxsize=256)
-def is_local_handle(cls: type) -> bool:
-    """Return whether instances can be pickled, but lead nowhere on a node."""
-    return any(f"{c.__module__}.{c.__name__}" in LOCAL_HANDLES for c in cls.__mro__)
+def _names_of_bases(cls: type) -> set[str]:
+    return {f"{base.__module__}.{base.__name__}" for base in cls.__mro__}
+
+
+def _is_found_by_name(sentinel: object) -> bool:
+    module = sys.modules.get(sentinel.__module__)
+    found = getattr(module, getattr(sentinel, "__name__", ""), None)
+    return found is sentinel and sentinel.__module__ not in modules.MAIN_NAMES
 
 
 def is_under(path: str, directories: Iterable[str]) -> bool:
@@ -205,11 +206,10 @@ class Packer(pickle.Pickler):
         kind: type = type(item)
         if kind.__module__.startswith("pathlib") and kind.__name__ in PATHS:
             return Reduction(restore.make_path, kind.__name__, str(item))
-        if is_local_handle(kind):
-            raise pickle.PicklingError(
-                f"a {kind.__name__} of multiprocessing (Manager, Pipe) works "
-                "only in children of the script, so calls must return their values"
-            )
+        self._note_handle(kind)
+        if kind.__name__ == "sentinel" and not _is_found_by_name(item):
+            name = getattr(item, "__name__", "")
+            return Reduction(restore.find_sentinel, self.token(item), name)
         if kind.__name__ in SINGLETON_TYPES:
             for module, name in SINGLETONS:
                 if module in sys.modules and restore.find(module, name) is item:
@@ -228,6 +228,13 @@ class Packer(pickle.Pickler):
             self._note_home(item)
         return None
 
+    def _note_handle(self, kind: type) -> None:
+        """Look out for what can be pickled, but leads nowhere on a node."""
+        if CONNECTION in _names_of_bases(kind):
+            raise pickle.PicklingError("a Pipe works only in children of the script")
+        if PROXY in _names_of_bases(kind):
+            self.uses.obstacle = "it uses a Manager, which works only on this machine"
+
     def _replace_in_global(self, item: object) -> Reduction | None:
         """Replace what a forked process would inherit, and pickle would get wrong."""
         kind = type(item)
@@ -239,9 +246,7 @@ class Packer(pickle.Pickler):
             self.uses.mutable[id(item)] = item  # Python 3.14 cannot pickle it.
             return Reduction(kind, *map(int, re.findall(r"-?\d+", repr(item))))
         if is_mapped(item) and getattr(item, "flags").writeable:  # noqa: B009
-            self.uses.mutable[id(item)] = item
-            copy = getattr(item, "copy")("K")  # noqa: B009
-            return Reduction(restore.make_read_only, copy)
+            raise pickle.PicklingError("an array is mapped for writing")
         if modules.is_own(kind.__module__) and classes.has_own_constructor_only(item):
             self.uses.mutable[id(item)] = item  # It may be a singleton.
             empty = self._once(item, restore.make_instance, kind)
@@ -256,6 +261,13 @@ class Packer(pickle.Pickler):
         if not modules.is_own(module):
             self.uses.packages.add(module)
         elif is_named(item) and isinstance(item.__reduce_ex__(PROTOCOL), str):
+            self._note_import(module, getattr(item, "__qualname__", ""))
+
+    def _note_import(self, module: str, name: str) -> None:
+        if module in modules.MAIN_NAMES:
+            remedy = "To use other machines, move it to a module"
+            self.uses.obstacle = f"{name} can't be copied. {remedy}"
+        else:
             self.uses.imported.add(module)
 
     # --- modules and classes ----------------------------------------------------------
@@ -293,13 +305,13 @@ class Packer(pickle.Pickler):
         """Return what identifies a class or a sentinel in this pickle."""
         if isinstance(item, type):
             return classes.token_of(item)
-        return _sentinels.setdefault(item, os.urandom(8).hex())
+        return restore.token_of_sentinel(item)
 
     def replace_own_class(self, cls: type) -> Reduction:
         """Return how to find or rebuild a class, apart from its attributes."""
         identity = self.token(cls), cls.__module__, cls.__qualname__
         if comes_from_source(cls):
-            self.uses.imported.add(cls.__module__)
+            self._note_import(cls.__module__, cls.__qualname__)
             return Reduction(restore.find_class, *identity)
         obstacle = obstacle_to_copying(cls)
         if obstacle:

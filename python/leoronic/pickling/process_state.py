@@ -13,12 +13,13 @@ import sys
 import time
 import types
 import warnings
+from functools import lru_cache
 from importlib.machinery import ModuleSpec
 from traceback import walk_stack
-from typing import TYPE_CHECKING, Callable, Iterable, Mapping, cast
+from typing import TYPE_CHECKING, Callable, Collection, Iterable, Mapping, cast
 
 from .. import restore
-from ..messages import IN_CALL, Filter, Setup
+from ..messages import IN_CALL, Filter, Need, Setup
 from ..source import PYTHON
 
 if TYPE_CHECKING:
@@ -36,6 +37,10 @@ INCIDENTAL_VARIABLE = re.compile(
     r"(JPY|KMP|PYDEVD|PYTEST|QT)_.*|LC_CTYPE|TERM|(GIT_)?PAGER|.*COLOR.*|MPLBACKEND|_.*"
     r"|DIRENV_DIFF"  # a copy of the whole environment, with its secrets
 )
+# No task gets these.
+OF_A_SHELL = "OLDPWD", "SHLVL", "SHELLOPTS", "BASHOPTS", "TMP", "TEMP"
+TIMERS = frozenset(["alarm", "setitimer"])
+SIGNALLING = frozenset(["kill", "killpg", "pthread_kill", "raise_signal", "getsignal"])
 
 
 # --- in the script --------------------------------------------------------------------
@@ -69,9 +74,64 @@ def assigned_variables() -> dict[str, str]:
 
 def known_variables() -> list[str]:
     """Return the names of the variables that a call may rightly expect."""
-    return list(
-        variables_in(n for n in os.environ if not INCIDENTAL_VARIABLE.fullmatch(n))
-    )
+    names = (n for n in os.environ if not INCIDENTAL_VARIABLE.fullmatch(n))
+    return [name for name in variables_in(names) if name not in OF_A_SHELL]
+
+
+def variable_names() -> frozenset[str]:
+    """Return the names of all variables. Like `secrets`, it runs at every submit."""
+    return _names_in(_environment())
+
+
+def secrets() -> set[str]:
+    """Return the names of the variables that stay on this machine."""
+    return _secrets_in(_environment())
+
+
+def _environment() -> object:
+    """Return what changes with any variable, without decoding them all."""
+    return tuple(getattr(os.environ, "_data", os.environ).items())
+
+
+@lru_cache(maxsize=1)
+def _names_in(environment: object) -> frozenset[str]:
+    return frozenset(os.environ)
+
+
+@lru_cache(maxsize=1)
+def _secrets_in(environment: object) -> set[str]:
+    from ..shared.secret_variables import secret_names  # Workers do not need it.
+
+    return secret_names(variables_in(os.environ.keys() - OF_A_SHELL))
+
+
+def without_secrets(variables: Mapping[str, str]) -> dict[str, str]:
+    """Return those of some variables that may be sent."""
+    withheld = secrets() if variables else ()
+    return {name: text for name, text in variables.items() if name not in withheld}
+
+
+def handler_needed_by(names: Collection[str]) -> str:
+    """Say which of the script's signal handlers code with these names may rely on."""
+    sends_any = not SIGNALLING.isdisjoint(names)
+    if not sends_any and TIMERS.isdisjoint(names):
+        return ""
+    import signal
+
+    from ..modules import is_own
+
+    timed = signal.SIGALRM, signal.SIGVTALRM, signal.SIGPROF
+    for number in signal.Signals if sends_any else timed:
+        handler = signal.getsignal(number)
+        if is_own(getattr(getattr(handler, "func", handler), "__module__", "")):
+            remedy = "To use other machines, install it in the pool's initializer"
+            return f"it may need the script's handler of {number.name}. {remedy}"
+    return ""
+
+
+def variable_advice(name: str) -> str:
+    """Return why a call that uses a variable stays on this machine."""
+    return f"it uses the variable {name}. To send that, add env=[{name!r}]"
 
 
 def warning_filters() -> list[Filter]:
@@ -108,9 +168,12 @@ def adopt_variables(variables: Mapping[str, str]) -> None:
 
 
 class WatchedEnviron(type(os.environ)):  # type: ignore[misc]
-    """Warns if the user's code asks for a variable that only the script has."""
+    """Gives up if a call asks for a variable that only the script has.
 
-    unsent: set[str] = set()
+    Libraries ask for many that they can do without, so for them only secrets count.
+    """
+
+    unsent: dict[str, bool] = {}  # whether each is secret
 
     def __getitem__(self, name: str) -> object:
         if name in self.unsent and os.fsencode(name) not in os.environb:
@@ -120,10 +183,9 @@ class WatchedEnviron(type(os.environ)):  # type: ignore[misc]
             names = (
                 f.f_globals.get("__name__") for f, _ in walk_stack(sys._getframe(1))
             )
-            if is_own(next(n for n in names if n not in ("os", "collections.abc"))):
-                self.unsent.remove(name)
-                text = f"warning: calls ask for the variable {name}, which was not sent"
-                restore.context.notes.append(f"{text}. Use Cluster(env=[{name!r}])")
+            asker = next(n for n in names if n not in ("os", "collections.abc"))
+            if self.unsent[name] or is_own(asker):
+                restore.context.give_up(Need.HOME, variable_advice(name))
         return super().__getitem__(name)
 
 
@@ -157,16 +219,22 @@ class ProcessState:
     """Imitates the script in this process."""
 
     def __init__(self, setup: Setup) -> None:
+        self._setup = setup
         self._waiting = list(setup.settings)
         self._is_deferring = True
-        if self._waiting:
+
+    def begin(self) -> None:
+        """Take over the process. A fork of the script does not need that."""
+        setup = self._setup
+        if self._waiting or setup.first_settings:
             sys.meta_path.insert(0, self)
         adopt_variables(setup.variables)
         time.tzset()
         os.environ[IN_CALL] = "1"
         for name in THREAD_LIMITS:
             os.environ.setdefault(name, os.environ.get("LEORONIC_CORES", "1"))
-        WatchedEnviron.unsent = set(setup.known_variables).difference(os.environ)
+        unsent = set(setup.known_variables).difference(os.environ)
+        WatchedEnviron.unsent = {n: n in setup.secret_variables for n in unsent}
         os.environ.__class__ = WatchedEnviron
         sys.argv = setup.argv
         sys.setrecursionlimit(setup.recursion_limit)
@@ -176,6 +244,10 @@ class ProcessState:
         for action, text, name, module, line in reversed(setup.warning_filters):
             category = getattr(builtins, name, None) or ByName(name, (Warning,), {})
             add_filter(action, text, category, module, line)
+
+    def add_first_settings(self) -> None:
+        """Add the settings that only the process with the pool's first call gets."""
+        self._waiting += self._setup.first_settings
 
     def defer_settings(self) -> None:
         """Wait for apply_settings, as the user's modules may set older values."""

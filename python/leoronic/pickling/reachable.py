@@ -3,7 +3,7 @@
 Starting from the functions and classes in a call, it follows the globals that their
 bytecode loads, and the attributes of the classes that it meets. Each becomes a
 *binding*, which a node applies before the call. The user's modules are imported there
-from source first; the script itself is run there only for what cannot be pickled.
+from source first. Only a fork of the script has what cannot be pickled.
 
 A snapshot's key changes whenever anything that it reached changes, and is otherwise the
 same in every run of the script. Named pools use it to recognise calls.
@@ -14,19 +14,18 @@ from __future__ import annotations
 import builtins
 import enum
 import functools
-import json
 import os
-import pickle
 import pkgutil
 import re
 import sys
 import types
+from contextlib import suppress
 from typing import Mapping, NamedTuple
 
 from .. import classes, modules
 from ..messages import Root, Source, digest_of
 from ..source import PYTHON
-from . import pickler, remaking
+from . import pickler
 from .aliases import Aliases
 from .bytecode import CodeUsage, usage_of, usage_of_source
 from .fingerprints import GlobalsFingerprinter
@@ -37,6 +36,7 @@ from .uses import Uses
 # Code that uses these can reach any global of its module, or any module beside it.
 ANY_GLOBAL = (globals, eval, exec, sys.modules)
 ANY_MODULE = frozenset(["import_module", "__import__"])
+ANY_ATTRIBUTE = frozenset(["getattr", "vars", "__dict__", "globals", "eval", "exec"])
 READS_ARGUMENTS = frozenset(["argv", "parse_args", "parse_known_args"])
 READS_VARIABLES = frozenset(["environ", "getenv", "expandvars"])
 PREFIX = re.compile(r"([A-Z][A-Z\d_]*_)($|[%{])")
@@ -46,7 +46,6 @@ NOTEBOOK_NAME = re.compile(r"In|Out|exit|quit|get_ipython|open|_+|_i+\d*|_\d+|_[
 MEMBER_PARTS = ("_name_", "_value_", "_sort_order_", "_inverted_", "__objclass__")
 ABSENT = object()
 BINDING_BYTES = 1000  # following a binding takes as long as pickling this much
-REMAKING_BYTES = 1 << 20  # likewise, reading the source for what has changed a value
 
 
 class Binding(NamedTuple):
@@ -65,16 +64,6 @@ class Binding(NamedTuple):
             return f"{self.owner}:{self.name}"
         cls = self.owner if isinstance(self.owner, type) else type(self.owner)
         return f"{classes.token_of(cls)}:{_label(self.owner)}.{self.name}"
-
-
-class Unsent(NamedTuple):
-    """A global or class attribute that cannot be pickled; see remaking.check."""
-
-    owner: object
-    name: str
-    label: str
-    sketch: bytes
-    is_used: bool  # False if the code could reach it only by a computed name
 
 
 class Reachable:
@@ -99,7 +88,7 @@ class Reachable:
         self._code: list[tuple[types.FunctionType, types.CodeType]] = []
         self.late_imports: list[str] = []
         self.unloaded: dict[str, Source] = {}
-        self.unsent: dict[tuple[object, str], Unsent] = {}
+        self.unsent: list[object] = []  # the values that a fork must have inherited
         self._skipped: list[tuple[object, str, object, Exception]] = []
         self.absent: list[tuple[str, str]] = []
         self._argument_strings = set(start.strings)
@@ -111,15 +100,13 @@ class Reachable:
                 self._add_subclasses()
             if not self._todo and "get_type_hints" in self.names:
                 self._bind_hinted()
-            if not self._todo and self._skipped:
-                self._settle_skipped()
+        self._settle_skipped()
         self._add_inputs_of_imports()
         self.variables = self._named_variables()
         self.packages = self._required_packages()
         self.python = PYTHON if self.uses.needs_same_python else ""
         self.key = self._make_key()
-        sketches = (one.sketch for one in self.unsent.values())
-        self.version = digest_of(self.key, *sorted(self.versions().values()), *sketches)
+        self.version = digest_of(self.key, *sorted(self.versions().values()))
 
     def is_current(self) -> bool:
         """Return whether no global has been assigned since; mutation is not noticed."""
@@ -171,7 +158,7 @@ class Reachable:
     def _follow_dotted(self, module: str, dotted: tuple[str, ...]) -> None:
         """Follow `a.b.c` for as long as it leads through modules."""
         for name in dotted:
-            value = vars(sys.modules[module]).get(name)
+            value = _global_of(module, name)
             inner = value.__name__ if isinstance(value, types.ModuleType) else ""
             is_module = bool(inner) and sys.modules.get(inner) is value
             if modules.is_own(module):
@@ -238,10 +225,7 @@ class Reachable:
         if registrations:
             self._bind(cls, classes.REGISTRATIONS, registrations, is_required=False)
         if from_source:
-            if cls.__module__ in modules.MAIN_NAMES:
-                obstacle = pickler.obstacle_to_copying(cls)
-                cause = f"class {cls.__qualname__} can't be copied ({obstacle})"
-                remaking.announce(cause, cls.__module__, "Move it to a module")
+            self.unsent += [cls] * (cls.__module__ in modules.MAIN_NAMES)
             # Its bases and fields come from the source, which is hashed for the key.
             above = *cls.__mro__[1:], type(cls)
             known = (
@@ -296,7 +280,7 @@ class Reachable:
         self, module: str, name: str, is_required: bool = True, is_followed: bool = True
     ) -> None:
         namespace = vars(sys.modules[module])
-        value = namespace.get(name, ABSENT)
+        value = _global_of(module, name)
         if not self._is_new("global", module, name, is_required, is_followed):
             return
         self._watched.append((namespace, name, value))
@@ -310,43 +294,20 @@ class Reachable:
 
     def _settle_skipped(self) -> None:
         """Keep calls from using, unnoticed, what an import left in place of a value."""
+        is_computed = not self.names.isdisjoint(ANY_ATTRIBUTE)
         for owner, name, value, problem in self._skipped:
             is_named = name in self.names or name in self.uses.strings
-            if is_named and (owner, name) not in self.stored and owner != "__main__":
-                self._remake(owner, name, value, problem)
-            elif owner != "__main__" and (owner, name) not in self.unsent:
-                self._note_unsent(owner, name, value, is_used=False)
-
-    def _remake(self, owner: object, name: str, value: object, why: Exception) -> None:
-        """Have nodes make a value that cannot be pickled, or raise PicklingError."""
-        if not self._is_new("remade", _label(owner), name):
-            return
-        module = owner if type(owner) is str else owner.__module__
-        try:
-            if not _is_imported(owner):
-                raise remaking.NotRemade
-            sketch = self._note_unsent(owner, name, value, is_used=True)
-            makers = remaking.modules_that_make(module, value, sketch)
-        except remaking.NotRemade as reason:
-            text = f"the value of {_title(owner, name)} can't be sent: {why}{reason}"
-            raise pickle.PicklingError(f"{text}. {remaking.REMEDY}") from why
-        for maker in sorted(makers):
-            remaking.announce(f"{_title(owner, name)} can't be pickled", maker)
-        self.uses.imported |= makers
-        sketch.uses.blobs.clear()
-        self._todo.append(sketch.uses)
-        self.is_constant = False
-        self.size += REMAKING_BYTES
+            if is_named or (is_computed and type(owner) is str):
+                if (owner, name) not in self.stored and owner != "__main__":
+                    self._note_unsent(owner, name, value, problem)
 
     def _note_unsent(
-        self, owner: object, name: str, value: object, is_used: bool
-    ) -> remaking.Sketch:
-        sketch = remaking.Sketch(_title(owner, name), value)
-        data = json.dumps(sketch.parts).encode()
-        self.unsent[owner, name] = Unsent(
-            owner, name, _title(owner, name), data, is_used
-        )
-        return sketch
+        self, owner: object, name: str, value: object, why: Exception
+    ) -> None:
+        remedy = "To use other machines, create it in the pool's initializer"
+        text = f"{_title(owner, name)} can't be sent ({why}). {remedy}"
+        self.uses.obstacle = self.uses.obstacle or text
+        self.unsent.append(value)
 
     def _bind(
         self,
@@ -368,7 +329,7 @@ class Reachable:
             if is_required:
                 self._todo.append(uses)
                 if not is_provided:
-                    self._remake(owner, name, value, problem)
+                    self._note_unsent(owner, name, value, problem)
             elif _is_imported(owner) and not is_provided and name.isidentifier():
                 self._skipped.append((owner, name, value, problem))
             return
@@ -423,9 +384,6 @@ class Reachable:
         for name in self.uses.imported:
             executed[name] = modules.source_of(name) or executed[name]
         parts += [f"{name} {executed[name].text}" for name in sorted(executed)]
-        parts += sorted(
-            one.sketch.decode() for one in self.unsent.values() if one.is_used
-        )
         parts += map(repr, sorted(self.variables.items()))
         if self.names & READS_ARGUMENTS:
             parts += sys.argv[1:]
@@ -441,8 +399,16 @@ class Reachable:
     def needs(self) -> str:
         """Return a key that is equal for snapshots which the same nodes can load."""
         own = {module for module, _ in self.uses.code} | self.uses.imported
-        sketches = (one.sketch for one in self.unsent.values() if one.is_used)
-        return digest_of(self.python, *self.packages, *sorted(own), *sketches)
+        return digest_of(self.python, *self.packages, *sorted(own))
+
+
+def _global_of(module: str, name: str) -> object:
+    """Return a global, or ABSENT. A lazy import of Python 3.15 takes place now."""
+    value = vars(sys.modules[module]).get(name, ABSENT)
+    if type(value) is getattr(types, "LazyImportType", None):
+        with suppress(Exception):  # The call will raise it, in a fork.
+            return getattr(sys.modules[module], name)
+    return value
 
 
 def _reaches_any_global(module: str, usage: CodeUsage) -> bool:

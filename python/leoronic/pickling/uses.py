@@ -57,6 +57,7 @@ class Uses:
         self.blobs: dict[str, Blob] = {}
         self.mutable: dict[int, object] = {}  # by id
         self.needs_same_python = False
+        self.obstacle = ""  # why only a fork of the script can load them
 
     def add(self, other: Uses) -> None:
         """Include what `other` depends on."""
@@ -69,3 +70,4 @@ class Uses:
         self.strings |= other.strings
         self.blobs.update(other.blobs)
         self.needs_same_python |= other.needs_same_python
+        self.obstacle = self.obstacle or other.obstacle

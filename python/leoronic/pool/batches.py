@@ -8,7 +8,6 @@ import re
 from typing import Iterator, Sequence
 
 from ..calls import Future
-from ..inputs.call_files import Manners
 from ..messages import LARGE_BYTES, LENGTH, Report, digest_of
 from ..pickling.uses import Blob
 
@@ -27,7 +26,6 @@ class BatchTask:
         self.is_fresh = is_own  # its copies of files are no older than its calls
         self.had_finished = had_finished  # when it was joined
         self.calls: dict[str, Future] = {}
-        self.manners: Manners = frozenset()  # with which this pool has added it
         self.is_dropped = False  # the pool has deleted it
         self.is_overflow = False  # it may run only on borrowed nodes
 

@@ -1,65 +1,92 @@
-"""Finds in the looks of calls what they have lacked. remedies.py has that judged."""
+"""Finds in the looks of calls what they have lacked. remedies.py acts on that."""
 
 from __future__ import annotations
 
 import os
 import re
 import time
-from contextlib import suppress
 from typing import NamedTuple
 
-from ..inputs.call_files import WorkspaceFiles
-from ..inputs.states import ABSENT, DIRECTORY, SPECIAL, is_listed, lies_in, status_at
-from ..messages import Look, Report, Result, Seen, Sight, Use, Whose
+from ..inputs.call_files import LikelyFiles, WorkspaceFiles
+from ..inputs.states import (
+    ABSENT,
+    DIRECTORY,
+    SPECIAL,
+    TEMPORARY,
+    is_file,
+    is_listed,
+    lies_in,
+    status_at,
+)
+from ..messages import Look, Need, Report, Result, Sight, Use, Whose
 from ..shared.file_status import is_touched_since
-from .file_checks import is_older, state_here
+from .file_checks import is_incidental, is_older, state_here
 
 NOT_INSTALLED = re.compile(
     r"^ModuleNotFoundError: |exit status 127\.$|_execute_child\n.*\nFileNotFoundError",
     re.MULTILINE,
 )
-TEMPORARY = "/tmp", "/var/tmp", "/dev/shm"
 SHARED_DISK_S = 1.0  # by then, a file server has shown a new file to the node too
 
 
 class Gap(NamedTuple):
     """Something that a call would have had on the script's machine."""
 
-    lack: str  # a name of Lack, in the node's records/ended.py
-    what: str  # follows "it"
-    is_certain: bool = False  # The result is wrong without it.
+    need: Need
+    why: str  # a clause that begins with "it"
+    is_about_node: bool = False  # It is none if the user wants the node's paths.
 
 
-def gap_in(look: Look, view: WorkspaceFiles, seen: Seen, report: Report) -> Gap | None:
-    """Return what one look of a report shows."""
-    if look.use is Use.HINDERED:
-        return Gap("RIGHTS", f"starts {look.state}")
-    if look.use is Use.NO_ROOM:
-        return Gap("ROOM", "has run out of disk space", is_certain=True)
-    if look.use is Use.SPLIT:
-        return Gap("PATH", f"uses both {look.state} and its copy")
-    if look.use is Use.CONNECT:
-        is_ours = not seen.sight.is_at_home and _is_listening(look.state)
-        return (
-            Gap("HOME", f"connects to its own port {look.state}") if is_ours else None
-        )
-    if look.use is Use.LEFT and lies_in(look.path, *TEMPORARY) and stays_behind(look):
-        name = os.fsencode(look.path)
-        if any(name in result.data for result in report.results):
-            return Gap("HOME", f"returns the name of its own {look.path}")
-    what = "" if look.whose is Whose.COPY and seen.sight.is_view else unseen(look, view)
-    # Libraries search upwards for hidden files, and mostly do without them.
-    is_optional = look.use is Use.STAT and os.path.basename(look.path)[:1] == "."
-    is_misplaced = look.whose is Whose.MISPLACED and not is_optional
-    return Gap("PATH", what, is_misplaced or look.whose is Whose.COPY) if what else None
+def gap_in(look: Look, files: LikelyFiles, report: Report, is_over: bool) -> Gap | None:
+    """Return what one look of a report shows. `is_over`: no call is still running."""
+    assert report.seen is not None
+    if look.use is Use.NEED:
+        return Gap(Need(look.path), look.state)
+    if look.use in (Use.AWAIT, Use.AWAIT_NAMES):
+        is_missed = _is_missed(look, files.view)
+        return Gap(Need.DIRECT, f"it waits for {look.path}") if is_missed else None
+    if look.whose is Whose.COPY and report.seen.sight.is_view:
+        return None
+    if look.whose is Whose.NODE and look.use is Use.LEFT and stays_behind(look):
+        return _gap_in_leftover(look, files, report, is_over)
+    what = unseen(look, files.view)
+    if what:
+        is_relative = look.whose in (Whose.MISPLACED, Whose.COPY)
+        # Libraries search upwards for hidden files, and mostly do without them.
+        is_optional = look.use is Use.STAT and os.path.basename(look.path)[:1] == "."
+        return Gap(Need.OTHER_NODE, f"it {what}", is_optional or not is_relative)
+    if look.whose is Whose.NODE and look.use in (Use.STAT, Use.READ, Use.LIST):
+        is_named = lies_in(look.path, *files.outside)
+        if is_named or not is_incidental(look.path, files.view):
+            if _differs(look, files.view):
+                return Gap(Need.OTHER_NODE, f"it has its own {look.path}", True)
+    return None
+
+
+def _gap_in_leftover(
+    look: Look, files: LikelyFiles, report: Report, is_over: bool
+) -> Gap | None:
+    assert report.seen is not None
+    why = f"it would keep {look.path} for itself"
+    is_data = is_file(look.state) and "/." not in look.path
+    has_removed = any(
+        x[:2] == (Use.LEFT, Whose.COPY) and not x.state for x in report.seen.looks
+    )
+    if is_data and has_removed:  # It may have moved the only copy there.
+        return Gap(Need.OTHER_NODE, why)
+    if any(os.fsencode(look.path) in result.data for result in report.results):
+        return Gap(Need.OTHER_NODE, why, not lies_in(look.path, *TEMPORARY))
+    is_named = is_file(look.state) and lies_in(look.path, *files.outside)
+    is_left = is_data and is_over and not lies_in(look.path, "/tmp", "/var/tmp")
+    return Gap(Need.OTHER_NODE, why, True) if is_named or is_left else None
 
 
 def gap_in_failure(result: Result, sight: Sight) -> Gap | None:
     """Return what the exception of a call suggests."""
-    if sight.is_view and b"cross-device link" in result.data:
-        return Gap("NO_VIEW", "renames a file across the border of a view")
     if sight is Sight.FULL and NOT_INSTALLED.search(result.traceback):
-        return Gap("CALLERS_PROGRAM", "needs a program or module that is missing here")
+        return Gap(
+            Need.NODES_PROGRAMS, "it needs a program or module that is missing here"
+        )
     return None
 
 
@@ -88,14 +115,14 @@ def unseen(look: Look, view: WorkspaceFiles) -> str:
     return next((f"does not see {each}" for each in old), "")
 
 
-def is_missed(look: Look, view: WorkspaceFiles) -> bool:
-    """Return whether a path that calls poll for has come or gone only here."""
-    if bool(look.state) == bool(state_here(look, view)):
+def _is_missed(look: Look, view: WorkspaceFiles) -> bool:
+    """Return whether a path that a call polls has changed only here."""
+    if look.state == state_here(look, view):
         return False
     status = status_at(os.path.join(view.home, look.path))
     since_ns = int((time.time() - SHARED_DISK_S) * 1e9)
     is_old = status is not None and not is_touched_since(status, since_ns)
-    return look.whose is Whose.COPY or is_old
+    return look.whose is Whose.COPY or (is_old and not look.state)
 
 
 def stays_behind(look: Look) -> bool:
@@ -106,17 +133,9 @@ def stays_behind(look: Look) -> bool:
     return status is None or (look.state != DIRECTORY and status.st_ino != look.inode)
 
 
-def differs(look: Look, view: WorkspaceFiles) -> bool:
+def _differs(look: Look, view: WorkspaceFiles) -> bool:
     """Return whether a call has read the node's own version of something here."""
     status = status_at(look.path)
     if status is None or status.st_ino == look.inode or not look.state:
         return False
     return state_here(look, view) != look.state
-
-
-def _is_listening(port: str) -> bool:
-    for table in ("tcp", "tcp6") if port else ():
-        with suppress(OSError), open("/proc/net/" + table) as file:
-            if re.search(rf":{int(port):04X} \S+ 0A ", file.read()):
-                return True
-    return False

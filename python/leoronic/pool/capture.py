@@ -15,21 +15,22 @@ import shlex
 import sys
 import threading
 import time
-import warnings
 from collections import Counter
-from typing import Dict, Iterable, NamedTuple, Sequence, Tuple
+from typing import Collection, Dict, Iterable, NamedTuple, Sequence, Tuple
 
 from .. import modules, restore, settings
 from ..calls import Captured
 from ..inputs.call_files import FileReader
-from ..messages import PROTOCOL, Request, Root, digest_of, identity_of
-from ..pickling import fingerprints, library_changes, pickler
+from ..messages import PROTOCOL, Need, Request, Root, digest_of, identity_of
+from ..pickling import fingerprints, library_changes, pickler, process_state
 from ..pickling.exporting import export
 from ..pickling.pickler import ATOMS
 from ..pickling.process_state import variables_in
 from ..pickling.reachable import Reachable
 from ..pickling.uses import Blob, Reduction, Uses
-from ..settings import Function
+from ..settings import Function, Setting
+from .forks import Forks
+from .pool_options import PoolOptions
 
 Arguments = Tuple[Tuple[object, ...], Dict[str, object]]
 
@@ -66,7 +67,13 @@ def name_of(function: object) -> str:
 class Capturer:
     """Captures the calls of one pool, for any thread."""
 
-    def __init__(self, is_named: bool, sends_files: bool) -> None:
+    def __init__(self, options: PoolOptions, forks: Forks) -> None:
+        is_named, sends_files = bool(options.name), "no-send" not in options.given
+        self.may_need_fork = False  # A worker may find that it does.
+        self._options = options
+        self._forks = forks
+        self._setup_need: tuple[Need, str] | None = None
+        self._setup_snapshots: list[Reachable] = []
         self.context = ""  # what else a named pool's results depend on
         self._is_named = is_named
         self._sends_files = sends_files
@@ -83,7 +90,7 @@ class Capturer:
         self._setup_uses: tuple[set[str], set[str]] = (set(), set())
 
     def capture_setup(
-        self, initializer: Function | None, args: Sequence[object]
+        self, initializer: Function | None, args: Sequence[object], is_spawning: bool
     ) -> tuple[list[tuple[str, bytes]], Captured | None]:
         """Capture the settings of libraries, with their packages, and the initializer.
 
@@ -91,24 +98,23 @@ class Capturer:
         """
         plain = []
         complete = []
-        for setting in library_changes.all_settings():
+        for setting in library_changes.all_settings(is_spawning):
             uses = Uses()
             try:
                 data = pickler.pack(pickler.GlobalsPacker, setting, uses, ())
-                Reachable(uses, self._roots, set())
-            except Exception as problem:
-                remedy = "If calls need it, set it in the pool's initializer"
-                what = setting.name
-                warnings.warn(
-                    f"{what} can't be sent: {problem}. {remedy}", stacklevel=1
+            except Exception:
+                what = f"value of {setting.name}"
+                setting, uses = (
+                    Setting(setting.package, settings.need_fork, (what,)),
+                    Uses(),
                 )
-                continue
+                data = pickle.dumps(setting, PROTOCOL)
+            self.may_need_fork |= setting.is_unrepeatable
             if uses.code or uses.classes or uses.modules or uses.imported or uses.blobs:
                 complete.append(setting)
             else:
                 plain.append((setting.package, data))
-                if not setting.only_warns:
-                    self.context = digest_of(self.context, data)
+                self.context = digest_of(self.context, data)
         if complete:
             initializer, args = settings.apply_then_call, (complete, initializer, args)
         if initializer is None:
@@ -119,9 +125,17 @@ class Capturer:
         self, function: object, args: Sequence[object]
     ) -> Captured:
         """Later calls include the files that the initializer may use."""
-        (captured,), snapshots, strings = self._capture(function, [(tuple(args), {})])
+        try:
+            (captured,), snapshots, strings = self._capture(
+                function, [(tuple(args), {})]
+            )
+        except pickle.PicklingError as problem:  # A fork inherits it.
+            why = f"the initializer can't be sent ({problem.__cause__})"
+            (captured,), snapshots, strings = self._capture(int, [((), {})])
+            captured = captured._replace(need=(Need.FORK, why))
         self._provided = snapshots[0].stored
         self._setup_uses = snapshots[0].names, strings
+        self._setup_need, self._setup_snapshots = captured.need, snapshots
         self.context = digest_of(self.context, captured.request.id)
         return captured
 
@@ -139,7 +153,29 @@ class Capturer:
         `is_burst`: earlier calls are still open. `is_stable`: iterating over `calls`
         runs none of the user's code. `command` is a line for bash that they run.
         """
-        return self._capture(function, calls, send, is_burst, is_stable, command)[0]
+        found = self._capture(function, calls, send, is_burst, is_stable, command)
+        captured, snapshots, _ = found
+        need = captured[0].need if captured else None
+        needs_fork = need is not None and need[0] is Need.FORK
+        if need is not None and needs_fork and not self._options.may_fork:
+            raise pickle.PicklingError(self._options.refusal(need[1]))
+        if needs_fork or (self.may_need_fork and self._options.may_fork):
+            template = self._forks.template_for([*self._setup_snapshots, *snapshots])
+            return [each._replace(template=template) for each in captured]
+        return captured
+
+    def _need_of(
+        self, snapshots: Sequence[Reachable], names: set[str], strings: set[str]
+    ) -> tuple[Need, str] | None:
+        """Return what keeps some calls on this machine, if anything is known to."""
+        obstacles = (snapshot.uses.obstacle for snapshot in snapshots)
+        why = next(filter(None, obstacles), process_state.handler_needed_by(names))
+        if why:
+            return Need.FORK, why
+        secrets = process_state.secrets().difference(self._options.variables)
+        secret = _first_mentioned(secrets, strings)
+        advice = (Need.HOME, process_state.variable_advice(secret)) if secret else None
+        return self._setup_need or advice
 
     def _capture(
         self,
@@ -152,7 +188,7 @@ class Capturer:
     ) -> tuple[list[Captured], list[Reachable], set[str]]:
         with self._lock:
             self._update_roots()
-            self._variables = frozenset(os.environ)
+            self._variables = process_state.variable_names()
         head = self._pack(function)
         strings = {*_words_of(command), *self._setup_uses[1], *head.uses.strings}
         parts: dict[int, tuple[object, PickledPart]] = {}
@@ -177,6 +213,7 @@ class Capturer:
         for snapshot in snapshots:
             names |= snapshot.names
             strings |= snapshot.uses.strings
+        need = self._need_of(snapshots, names, strings)
         if not self._sends_files:
             names = set()
             strings = set()
@@ -185,12 +222,16 @@ class Capturer:
         context = digest_of(self.context, files.key()) if self._is_named else ""
         if self._is_named and _expanded_in(strings):
             context = digest_of(context, *_expanded_in(strings))
+        if need is not None and need[0] is Need.FORK:
+            context = os.urandom(16).hex()  # No stored result has the script's state.
         captured = []
         for data, digest, blobs, one in packed:
             call_id = self._next_id(context, one.snapshot.key, digest)
             request = Request(call_id, next(iter(one.blobs)), data)
             blobs = {**one.blobs, **blobs} if blobs else one.blobs
-            captured.append(Captured(request, name, blobs, one.needs + name, files))
+            captured.append(
+                Captured(request, name, blobs, one.needs + name, files, need)
+            )
         return captured, snapshots, strings
 
     def _next_id(self, *digests: str) -> str:
@@ -314,6 +355,13 @@ def _words_of(command: str) -> list[str]:
     return [part for word in words for part in (word, *re.split("[;|&<>()=]", word))]
 
 
+def _first_mentioned(names: Collection[str], strings: Iterable[str]) -> str:
+    """Return a name that is a word in one of some strings, or ''."""
+    text = " ".join(strings) if names else ""
+    found = (name for name in sorted(names) if name in text)
+    return next((name for name in found if re.search(rf"\b{name}\b", text)), "")
+
+
 def _expanded_in(strings: set[str]) -> list[str]:
     """Return the variables, with their values, that a shell would put into strings."""
     names = re.findall(r"\$\{?(\w+)", " ".join(text for text in strings if "$" in text))
@@ -338,5 +386,5 @@ def _starting_points(uses: Uses, variables: frozenset[str]) -> object:
     return (
         *(tuple(uses.names), tuple(uses.code), tuple(uses.classes)),
         *(tuple(uses.modules), frozenset(uses.imported), frozenset(uses.packages)),
-        *(uses.needs_same_python, variables & uses.strings),
+        *(uses.needs_same_python, uses.obstacle, variables & uses.strings),
     )

@@ -20,9 +20,9 @@ from ..messages import Look, Use, Whose
 from ..shared.file_status import is_touched_since, is_written_since
 
 COPIES = Whose.COPY, Whose.MISPLACED
-REMARKS = Use.UNKNOWN, Use.HINDERED, Use.SPLIT, Use.NO_ROOM  # They have no path.
+REMARKS = Use.UNKNOWN, Use.NEED  # They have no path.
 CHECKED_MAX = 2000  # looks of a worker that are compared before each later call
-PASSING = Use.AMEND, Use.AWAIT, Use.CONNECT  # No later result rests on these.
+PASSING = Use.AMEND, Use.AWAIT, Use.AWAIT_NAMES, Use.EFFECT  # Nothing rests on these.
 
 
 def context_of(directory: str) -> dict[str, str]:
@@ -65,7 +65,7 @@ def state_here(look: Look, view: WorkspaceFiles) -> str:
     """Return the state that a new task should find."""
     path = os.path.join(view.home, look.path)
     is_copy = look.whose is Whose.COPY and look.path[:1] != "/"
-    if look.use is Use.LIST:
+    if look.use is Use.LIST or look.use is Use.AWAIT_NAMES:
         start = "" if look.path == "." else look.path + "/"
         names = states.names_at(path)
         return states.listing_of(
@@ -108,7 +108,7 @@ def is_incidental(path: str, view: WorkspaceFiles) -> bool:
     """Return whether a path is probably a temporary file, a cache or a setting."""
     if path[0] != "/" or states.lies_in(path, view.home):
         return path.endswith(states.LOGS)
-    return states.lies_in(path, "/tmp", "/var/tmp", "/dev/shm") or "/." in path
+    return states.lies_in(path, *states.TEMPORARY) or "/." in path
 
 
 class WorkerLooks:
@@ -117,8 +117,8 @@ class WorkerLooks:
     def __init__(self) -> None:
         self.looks: list[Look] = []
         self.is_incomplete = False  # It may have used copies that are not among them.
-        self.has_effects = False  # It has done more than change its copies.
-        self.amended: list[Look] = []  # what the files that it holds have built on
+        self.has_effects = False  # Its unfinished calls may have had some.
+        self.claimed: list[str] = []  # the empty directories that it has yet to deliver
         self.starts_anew = False  # Its files have gone home, and it has yet to be told.
         # The looks at what does not follow the script's machine, by use and path.
         self._copies: dict[tuple[Use, str], Look] = {}
@@ -134,22 +134,27 @@ class WorkerLooks:
 
     def extend(self, looks: Sequence[Look]) -> list[Look]:
         """Add looks, and return those at copies."""
-        self.amended += (self._dated(look) for look in looks if look.use is Use.AMEND)
-        self.has_effects |= any(map(is_effect, looks))
+        self.claimed += (x.path for x in looks if x.use is Use.AMEND and not x.state)
+        self.has_effects |= any(look.use is Use.EFFECT for look in looks)
         self.is_incomplete |= any(x[:2] == (Use.UNKNOWN, Whose.COPY) for x in looks)
-        lasting = [self._dated(look) for look in looks if look.use not in PASSING]
+        lasting = [self.dated(look) for look in looks if look.use not in PASSING]
         self.looks += lasting
         self._read.update(look.path for look in lasting if look.use is Use.READ)
         copies = [look for look in lasting if _is_of_copy(look)]
         self._copies.update(((look.use, look.path), look) for look in copies)
         return copies
 
-    def _dated(self, look: Look) -> Look:
+    def dated(self, look: Look) -> Look:
+        """Return a look as it applies since the worker's copy was last in step."""
         if look.path not in self._synced or look.whose is not Whose.COPY:
             return look
         since_ns, version = self._synced[look.path]
         _, own = self._delivered.get(look.path, (0.0, ""))
-        if own and not version and look.use not in (Use.LEFT, Use.LIST):
+        if (
+            own
+            and not version
+            and look.use not in (Use.LEFT, Use.LIST, Use.AWAIT_NAMES)
+        ):
             is_same = own.split()[:1] == look.state.split()[:1]  # Times may differ.
             look = look._replace(state=own) if is_same else look
         return look._replace(since_ns=since_ns, digest=version)
@@ -216,32 +221,6 @@ class WorkerLooks:
             )
             self._checked = view, began, is_current
         return self._checked[2]
-
-
-def is_effect(look: Look) -> bool:
-    """Return whether a call has done something that a second run would do again."""
-    is_real = look.use is Use.LEFT and look.whose in (Whose.SCRIPT, Whose.NODE)
-    return look.use is Use.CONNECT or (is_real and states.is_file(look.state))
-
-
-def is_overtaken(look: Look, view: WorkspaceFiles) -> bool:
-    """Return whether what a change has built on is no longer what the script has."""
-    if not look.state:
-        return bool(state_here(look, view))
-    return states.state_of(status_at(os.path.join(view.home, look.path))) != look.state
-
-
-def set_aside(paths: Iterable[str], notes: Sequence[str]) -> list[str]:
-    """Return the files whose new versions have been delivered under other names."""
-    text = " ".join(notes)
-    return [path for path in paths if f"result is in {path}." in text]
-
-
-def lost_updates(paths: Iterable[str], notes: Sequence[str]) -> list[str]:
-    """Return those that were set aside because they had been changed here too."""
-    text = " ".join(notes)
-    causes = "task; this", "task ran; the"
-    return [p for p in paths if any(f"{c} result is in {p}." in text for c in causes)]
 
 
 def _is_of_copy(look: Look) -> bool:

@@ -8,7 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 import tempfile
+import time
+import weakref
 from typing import AsyncIterator, Callable, Coroutine, Mapping, NamedTuple, Sequence
 
 from ..calls import Captured
@@ -25,6 +28,19 @@ from .status import PoolStatus, TaskStatus
 from .task_folder import TaskRequest
 
 LINE_BYTES_MAX = 1 << 28  # the first status lists every task of a named pool
+FINISHED = ("done", "failed", "deleted")
+STATUS_S, STATUS_WAIT_S = 0.02, 5.0  # The status of a task may follow its end.
+
+# A fork must not keep these open, or the other end would not notice that they close.
+sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
+
+
+def _close_sockets() -> None:
+    for each in list(sockets):
+        each.close()
+
+
+os.register_at_fork(after_in_child=_close_sockets)
 
 
 def small_blobs(blobs: Mapping[str, Blob]) -> dict[str, bytes]:
@@ -99,7 +115,7 @@ class NodeLink:
         self._activities: set[asyncio.Future[None]] = set()
         self._endings: dict[str, asyncio.Future[Ending]] = {}
         self._adding = asyncio.Lock()  # keeps tasks in the order of their calls
-        self.amending = asyncio.Lock()  # for delivering files that calls may share
+        self.claiming = asyncio.Lock()  # for delivering empty directories
         self.loaded = LoadedPrograms()
         self.deletions = 0  # in progress
 
@@ -139,6 +155,7 @@ class NodeLink:
     async def connect(self, *words: str, cwd: str = "/") -> PortChannel:
         """Send a request."""
         sock = control.connect(*words, shell=self.transient_name, cwd=cwd)
+        sockets.add(sock)
         streams = await asyncio.open_connection(sock=sock, limit=LINE_BYTES_MAX)
         return PortChannel(*streams)
 
@@ -201,6 +218,12 @@ class NodeLink:
             waiting.set_result(ending)
         self.changed.set()
 
+    async def await_status(self, task: str) -> None:
+        """Wait until the status shows that a task has finished, and how."""
+        deadline = time.monotonic() + STATUS_WAIT_S
+        while self.status.state(task) not in FINISHED and time.monotonic() < deadline:
+            await asyncio.sleep(STATUS_S)
+
     async def follow(self, tasks: Sequence[str]) -> None:
         """Have the node report the ends of tasks that were added elsewhere."""
         for task in (await self.ask("pool_follow", *tasks)).split():
@@ -251,10 +274,8 @@ class NodeLink:
         """Return the plan of some tasks."""
         view = task_request.files.view
         origin = task_folder.origin_of(
-            view.home, task_request.files.outside, task_request.manners
+            view.home, task_request.files.outside, task_request.manners, self.options
         )
-        if not self.options.may_run_in_place:
-            origin = origin._replace(is_in_place=False)
         sent = {place: file.version for place, file in view.files.items()}
         return Plan(self.setup, origin, sent, small_blobs(blobs), calls, script_node)
 

@@ -5,7 +5,6 @@ Any thread may add or withdraw a call. Everything else belongs to the pool's thr
 
 from __future__ import annotations
 
-import errno
 import itertools
 import math
 import threading
@@ -15,8 +14,9 @@ from typing import Callable, Iterable, Sequence
 
 from .. import restore
 from ..calls import Future, NoFitNode, TaskDied, explain, show_notes
-from ..inputs.call_files import FOR_FILES, Manners, Workaround
+from ..inputs.call_files import Manners, Workaround
 from ..messages import Result
+from .forks import Forks
 from .progress_bar import ProgressBar
 
 BYTES_PER_S = 100e6  # of a LAN: large results count as long calls
@@ -29,7 +29,8 @@ VOIDS_MAX = 20  # Most rule a node out, but a file may keep changing.
 class OpenCalls:
     """Whoever removes a call from `open` decides its outcome."""
 
-    def __init__(self, progress: ProgressBar | None) -> None:
+    def __init__(self, progress: ProgressBar | None, forks: Forks) -> None:
+        self.forks = forks
         self.lock = threading.Lock()  # for `open` and `incoming`
         self.open: dict[str, Future] = {}
         self.incoming: list[Future] = []  # not yet seen by the pool's thread
@@ -38,13 +39,13 @@ class OpenCalls:
         self.broken = ""  # the traceback of a failed initializer
         self.setup_seconds = 0.0  # what a new process needs before its first call
         self.finished_at = 0.0  # when a call last did
-        self.has_initializer = False
-        self.why_replaced = ""  # a process that had run calls
+        self.prefers_views = False  # even for calls that seem to use no files
         self.unfit: dict[str, dict[str, str]] = {}  # needs -> node -> reason
-        self.advice: dict[str, str] = {}  # by needs, if installing would not help
-        self.manners: dict[str, Manners] = {}  # by function name
+        self.advice: dict[str, str | OSError] = {}  # by needs, unless it is to install
+        self.manners: Manners = frozenset()  # of all calls
+        self.with_nodes_programs: set[str] = set()  # the functions that work only so
         self.missed: list[str] = []  # the dummies that workers have opened
-        self.told: set[tuple[str, str]] = set()  # the subjects of messages
+        self._told: set[str] = set()  # the subjects of messages
         self._seconds: dict[str, float] = {}  # per call, by function name
         self._progress = progress
 
@@ -66,6 +67,11 @@ class OpenCalls:
         """Return the calls that have no outcome yet."""
         with self.lock:
             return list(self.open.values())
+
+    def alike(self, calls: Iterable[Future]) -> list[Future]:
+        """Return the open calls that the same nodes can run as one of these."""
+        needs = {call.needs for call in calls}
+        return [call for call in self.open_calls() if call.needs in needs]
 
     def head(self) -> Future | None:
         """Return the first pending call, dropping those that were cancelled."""
@@ -96,36 +102,22 @@ class OpenCalls:
                 self.fail([call], TaskDied(void if why else lost))
         self.repeat(calls)
 
-    def _needed_by(self, call: Future) -> Manners:
-        return call.files.manners.union(call.manners, self.manners.get(call.name, ()))
-
     def manners_of(self, call: Future) -> Manners:
-        """Return how a new process for a call is to run. A view takes time to start."""
-        needed = self._needed_by(call)
-        # A worker that has had an initializer should also do for calls with files.
-        wants_view = call.files.uses_files or self.has_initializer
-        return needed if wants_view else needed | {Workaround.PLAIN_AT_HOME}
+        """Return how a new process for a call is to run."""
+        manners = self.manners
+        if call.uses_nodes_programs or call.name in self.with_nodes_programs:
+            manners |= {Workaround.NODES_PROGRAMS}
+        wants_view = call.files.uses_files or self.prefers_views
+        return manners if wants_view else manners | {Workaround.QUICK}
 
-    def adopt(self, manners: Manners, calls: Sequence[Future]) -> None:
-        """Run calls in other manners from now on, and those of their functions too."""
-        for call in calls:
-            call.manners |= manners
-            if Workaround.NODES_PROGRAMS in manners:  # Its failure may be its own.
-                call.needs += " and the node's programs"
-            else:
-                self.note_success(call)
-
-    def note_success(self, call: Future) -> None:
-        """Give a call's manners to the others of its function."""
-        self.manners[call.name] = call.manners.union(self.manners.get(call.name, ()))
-
-    def fits(self, call: Future, manners: Manners, moot: Manners = frozenset()) -> bool:
+    def fits(self, call: Future, manners: Manners) -> bool:
         """Return whether a call may run in a process that has these manners."""
-        needed = self._needed_by(call) - moot
-        manners = manners - moot
-        if call.files.uses_files:
-            return manners == needed
-        return needed <= manners <= needed | FOR_FILES
+        needed = self.manners_of(call)
+        surplus = manners - needed
+        if Workaround.QUICK in surplus and Workaround.WITHOUT_VIEW not in needed:
+            return False  # The call would not get the files as they were at its submit.
+        has_all = needed - manners <= {Workaround.QUICK}
+        return has_all and Workaround.NODES_PROGRAMS not in surplus
 
     # --- outcomes ---------------------------------------------------------------------
 
@@ -164,7 +156,7 @@ class OpenCalls:
             error = explain(value, result.traceback)
         if self._close(call, error is not None):
             call.request = call.request._replace(data=b"")
-            call.blobs = {}
+            call.blobs, call.template = {}, None
             if error is None:
                 call.set_result(value)
             else:
@@ -200,52 +192,27 @@ class OpenCalls:
             why = "; ".join(f"{', '.join(n)}: {r}" for r, n in nodes_by_reason.items())
             remedy = "Install what is missing there, or use Cluster(requirements=[...])"
             text = f"no node can run {calls[0].name} ({why})"
-            text += (
-                "" if "can't be sent" in why else f". {self.advice.pop(needs, remedy)}"
+            advice = self.advice.pop(needs, remedy)
+            error = (
+                NoFitNode(f"{text}. {advice}") if isinstance(advice, str) else advice
             )
-            self.fail(calls, NoFitNode(text))
+            self.fail(calls, error)
 
     # --- messages ---------------------------------------------------------------------
 
-    def tell(self, text: str, about: tuple[str, str] | None = None) -> None:
+    def tell(self, text: str, about: str = "") -> None:
         """Print a message, unless the pool has printed it, or one about the same."""
-        if (about or ("", text)) not in self.told:
-            self.told.add(about or ("", text))
-            show_notes([text] if text else [])
+        if (about or text) not in self._told:
+            self._told.add(about or text)
+            show_notes([text])
 
     def warn_stuck(self, obstacle: str) -> None:
         """Say that calls are waiting for something that is missing."""
-        self.tell(f"calls can't start as things are: {obstacle}", ("stuck", ""))
+        self.tell(f"calls can't start as things are: {obstacle}", "stuck")
 
     def tell_of_recomputing(self, reason: str) -> None:
         """Say that results which the pool has stored are of no use."""
-        self.tell(f"stored results are computed again: {reason}", ("stored", ""))
-
-    def tell_of_repeat(
-        self, calls: Sequence[Future], why: str, where: str = ""
-    ) -> None:
-        """Say, once for each function, that calls run again."""
-        for name in dict.fromkeys(call.name for call in calls):
-            self.tell(f"a call of {name} runs again{where}: {why}", ("repeat", name))
-
-    def note_new_process(self) -> None:
-        """Warn if the initializer runs in a process that takes the place of another."""
-        if self.has_initializer and self.why_replaced:
-            text = "warning: the initializer runs again, in a new worker"
-            self.tell(f"{text}: {self.why_replaced}", ("initializer", ""))
-
-    def fail_if_update_is_lost(
-        self, calls: Sequence[Future], paths: Iterable[str]
-    ) -> bool:
-        """Fail calls if their changes to some files had to be set aside."""
-        for path in paths:
-            text = f"{path} was changed elsewhere while this call changed its copy"
-            remedy = (
-                "Let each call write its own file, or return its data to the script"
-            )
-            self.fail(calls, OSError(errno.ESTALE, f"{text}. {remedy}"))
-            return True
-        return False
+        self.tell(f"stored results are computed again: {reason}", "stored")
 
     # --- estimates --------------------------------------------------------------------
 

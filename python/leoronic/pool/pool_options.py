@@ -17,6 +17,7 @@ PathLike = Union[str, "os.PathLike[str]"]
 
 KNOWN = {option.name: option for option in options_of("pool")}
 PER_CALL = [name for name, option in KNOWN.items() if option.effect is ATTEMPT]
+NOT_IN_PLACE = "results", "no-results", "no-remove", "no-send"
 
 
 class PoolOptions(NamedTuple):
@@ -39,7 +40,13 @@ class PoolOptions(NamedTuple):
 
     def words(self, without: Sequence[str] = ()) -> list[str]:
         """Return the options as leoronic_run takes them."""
-        return _words({k: v for k, v in self.given.items() if k not in without})
+        skipped = *without, "direct"  # The pool sees to that itself.
+        return _words({k: v for k, v in self.given.items() if k not in skipped})
+
+    @property
+    def variables(self) -> dict[str, str]:
+        """Those of the option `env`."""
+        return dict(text.partition("=")[::2] for text in self.given.get("env", ()))
 
     @property
     def cores(self) -> int:
@@ -60,7 +67,7 @@ class PoolOptions(NamedTuple):
     def runs_anywhere(self) -> bool:
         """Whether the calls may run in a child of the script."""
         is_placed = any(KNOWN[name].effect in (START, OUTCOME) for name in self.given)
-        return not (is_placed or self.chooses_python)
+        return self.may_run_in_place and not (is_placed or self.chooses_python)
 
     @property
     def chooses_python(self) -> bool:
@@ -85,7 +92,33 @@ class PoolOptions(NamedTuple):
     @property
     def may_run_in_place(self) -> bool:
         """Whether nothing asks that calls see only some files, or return only some."""
-        return self.given.keys().isdisjoint(["results", "no-results", "no-send"])
+        return self.given.keys().isdisjoint(NOT_IN_PLACE)
+
+    @property
+    def wants_nodes_paths(self) -> bool:
+        """Whether paths outside the directory are meant to be those of each node."""
+        return "node" in self.given.get("programs", ())
+
+    @property
+    def may_fork(self) -> bool:
+        """Whether calls may run in forks of the script, of which no node knows."""
+        return not self._against_forks()
+
+    @property
+    def most_forks(self) -> int:
+        """How many calls run at once in forks, as in a process pool."""
+        return self.max_workers or max(len(os.sched_getaffinity(0)) // self.cores, 1)
+
+    def _against_forks(self) -> list[str]:
+        others = {"python": self.interpreter, "requirements": self.requirements}
+        given = {**self.given, **others, "programs": self.wants_nodes_paths}
+        names = *NOT_IN_PLACE, *others, "programs", "on", "if", "after", "needs"
+        return [name for name in names if given.get(name)]
+
+    def refusal(self, why: str) -> str:
+        """Return the error for calls that the options keep from what they need."""
+        option = self._against_forks()[0].replace("-", "_")
+        return f"a call must run directly here, which `{option}` rules out: {why}"
 
     def outcome_words(self) -> list[str]:
         """Return what the results of a named pool depend on, besides its calls."""
@@ -127,7 +160,9 @@ def parse(
     _check_count("max_workers", max_workers)
     given = _run_options(others)
     # Tasks named by `after` may not exist yet. With no values, nothing is added.
-    checked = _words({key: values for key, values in given.items() if key != "after"})
+    checked = _words(
+        {key: values for key, values in given.items() if key not in ("after", "direct")}
+    )
     ask("submit", "--name", name or "pool", *checked, "--no-send", "true", "--")
     if "at-most" in given:  # A named pool is two jobs.
         max_workers = min(int(given["at-most"][-1]), max_workers or sys.maxsize)
@@ -135,9 +170,12 @@ def parse(
     arguments, wheels = _pip_arguments(as_paths(requirements))
     timeout = given.get("timeout")
     seconds = float(ask("pool_seconds", timeout[-1])) if timeout else 0.0
-    return PoolOptions(
+    options = PoolOptions(
         name, max_workers, paths, os.fspath(python), arguments, wheels, given, seconds
     )
+    if "direct" in given and not options.may_run_in_place:
+        raise ValueError(options.refusal("it has direct=True"))
+    return options
 
 
 def _check_count(option: str, count: int | None) -> None:

@@ -12,15 +12,13 @@ import time
 from typing import Awaitable, Iterator, Sequence
 
 from ..calls import Future, TaskDied, show_output
-from ..inputs.states import LOGS
 from ..messages import LARGE_BYTES, Broken, Look, Report, Unfit, Use, digest_of
 from ..pickling import logs
 from . import batches
 from .batches import CALLS_MAX, HINT_CHARS, BatchTask, hints_of, large_blobs
-from .file_checks import is_effect, lost_updates
-from .link import Ending, NodeLink
+from .link import FINISHED, Ending, NodeLink
 from .open_calls import OpenCalls
-from .remedies import Remedies
+from .remedies import BLAMES, Remedies
 from .status import BORROWED, TaskStatus
 from .stored_results import StoredResult, stored_in
 from .task_folder import TaskRequest, program_files
@@ -33,7 +31,6 @@ TASK_BYTES = 32 << 20  # of one task's arguments
 PARCEL_TASKS, PARCEL_BYTES = 200, 1 << 20  # of tasks that share one plan
 UNTIMED_TASKS_MAX = 2000  # calls of unknown duration are spread over this many
 UNSTARTED = ("", "waiting")
-FINISHED = ("done", "failed", "deleted")
 
 
 class QueuedCalls:
@@ -56,7 +53,6 @@ class QueuedCalls:
             str, StoredResult
         ] = {}  # for calls that may yet be submitted
         self._to_follow: list[str] = []
-        self._creators: dict[str, str] = {}  # the tasks that have made files, by path
         self._by_job: list[str] = []  # for max_workers: the latest task of each
         self._calls_max = min(CALLS_MAX, link.options.calls_per_process)  # of a task
         self._peak = 0  # the most calls pending since there were none
@@ -129,12 +125,19 @@ class QueuedCalls:
         if self._to_follow:
             self._link.spawn(self._link.follow(self._to_follow))
             self._to_follow = []
+        if not self._tasks:
+            return
         if has_cancelled:
             for task in list(self._tasks.values()):
                 self._drop_if_unwanted(task)
         for stuck in self._link.status.stuck():
             if stuck.id in self._tasks:
                 self._on_stuck(self._tasks[stuck.id], stuck.obstacle)
+        for name in self._link.status.sent_to_absent_home(BLAMES):
+            if name in self._tasks:
+                self._on_stuck(self._tasks[name], "this machine takes no calls")
+        for task in list(self._waiting()) if self._backlog.forks.is_used else ():
+            self._drop(task)
 
     def take_back_overflow(self) -> None:
         """Make the calls that are waiting for a borrowed node pending again."""
@@ -154,7 +157,12 @@ class QueuedCalls:
 
     def _on_stuck(self, task: BatchTask, obstacle: str) -> None:
         needs = next((call.needs for call in task.calls.values()), "")
-        if not task.is_own or task.is_overflow:
+        calls = list(task.calls.values())
+        if (
+            not task.is_own
+            or task.is_overflow
+            or self._remedies.on_void(task.id, calls)
+        ):
             self._drop(task)  # A new one will try all nodes again.
         elif needs in self._backlog.unfit:
             self._backlog.give_up_on(needs)
@@ -295,11 +303,7 @@ class QueuedCalls:
             name = self.new_id(ids)
             hints = hints_of(ids) if self._is_named else ""
             task = self._track(BatchTask(name, hints, True, False))
-            task.is_overflow, task.manners = (
-                is_overflow,
-                self._backlog.manners_of(group[0]),
-            )
-            self._backlog.note_new_process()
+            task.is_overflow = is_overflow
             task.give(group)
             groups[name] = group
         limit = self._link.options.max_workers
@@ -363,27 +367,25 @@ class QueuedCalls:
         last = messages[-1] if messages else None
         looks = [look for each in reports if each.seen for look in each.seen.looks]
         calls = list(task.calls.values())
-        has_effects = any(map(is_effect, looks))
-        if not task.had_finished:
-            self._remedies.on_void(task.id, calls, not has_effects)
-        rejects = self._remedies.rejects
-        judged = reports * (task.is_fresh and not ending.is_void)
-        why = next(filter(None, (rejects(r, calls, task.manners) for r in judged)), "")
-        if ending.is_void or why:
+        if ending.is_void and not task.had_finished:
+            await self._link.await_status(task.id)
+        void = "" if task.had_finished else self._remedies.on_void(task.id, calls)
+        whys = (self._remedies.rejects(r, calls) for r in reports * task.is_fresh)
+        why = next(filter(None, whys), "") or ending.is_void * (
+            void or ending.description
+        )
+        if why:
             if isinstance(last, Unfit) and last.successor:
                 self._abandon(last.successor)
-            elif not (ending.is_void or isinstance(last, Unfit)):
-                if has_effects or any(report.has_written for report in reports):
-                    self._backlog.tell_of_repeat(calls, why + ", and has written files")
-            self._backlog.requeue_lost(calls, ending.description)
-            return
+            has_effects = task.is_fresh and (
+                task.id in self._link.status.connected
+                or any(_is_lasting(look, not ending.is_void) for look in looks)
+            )
+            return self._remedies.repeat(calls, why, has_effects)
         if not task.had_finished:
             for note in ending.notes:
                 self._backlog.tell(note)
             logs.show(record for report in reports for record in report.logged)
-            self._check_files(task, ending, looks)
-            if self._link.options.calls_per_process > CALLS_MAX:
-                self._backlog.why_replaced = "a named pool runs calls in separate tasks"
         if ending.undelivered and not task.had_finished:
             self._backlog.fail(task.calls.values(), OSError(ending.undelivered))
         answered = set() if ending.undelivered else self._take_results(task, reports)
@@ -419,20 +421,6 @@ class QueuedCalls:
         else:
             self._link.delete(successor, forgets=True)
 
-    def _check_files(self, task: BatchTask, ending: Ending, looks: list[Look]) -> None:
-        """Look for lost updates, which the script could not prevent in a task."""
-        amended = {x.path: x.state for x in reversed(looks) if x.use is Use.AMEND}
-        calls = list(task.calls.values())
-        self._backlog.fail_if_update_is_lost(calls, lost_updates(amended, ending.notes))
-        created = (path for path, state in amended.items() if not state)
-        # Even a reader of a SQLite database creates its logs.
-        for path in (path for path in created if not path.endswith(LOGS)):
-            if self._creators.setdefault(path, task.id) != task.id:
-                text = (
-                    f"warning: several calls have created {path}, each in its own copy"
-                )
-                self._backlog.tell(text, ("created", ""))
-
     def _take_results(self, task: BatchTask, reports: list[Report]) -> set[str]:
         """Answer the calls whose results are valid; return the ids of all results."""
         found = stored_in(reports)
@@ -448,20 +436,15 @@ class QueuedCalls:
                     self._stored[stored.result.id] = stored
             elif not task.is_fresh or stored.seen is None:
                 self._reuse(call, stored, task.had_finished)
-            elif not self._remedies.repeats_failure(
-                call, stored.result, stored.seen, task.manners
-            ):
+            elif not self._remedies.repeats_failure(call, stored.result, stored.seen):
                 self._answer(call, stored, is_stored=False)
         if not task.had_finished:
             show_output(*batches.last_words(reports))
         return {result.id for result in results}
 
     def _reuse(self, call: Future, stored: StoredResult, is_stored: bool) -> bool:
-        if not stored.suits(call, self._link, self._backlog):
-            return False
-        if stored.seen is not None:
-            self._remedies.tell_of(stored.seen)
-        return self._answer(call, stored, is_stored)
+        suits = stored.suits(call, self._link, self._backlog)
+        return suits and self._answer(call, stored, is_stored)
 
     def _answer(self, call: Future, stored: StoredResult, is_stored: bool) -> bool:
         if is_stored and stored.result.traceback:
@@ -486,10 +469,15 @@ class QueuedCalls:
                 )
                 successor.is_overflow = task.is_overflow
                 successor.is_fresh = task.is_fresh
-                successor.manners = task.manners
                 self._to_follow.append(successor.id)
             successor.give(left)
         self._remedies.on_unfit(left[0], unfit)
         for other in list(self._tasks.values()):
             self._drop_if_unwanted(other)
         return [] if successor else left
+
+
+def _is_lasting(look: Look, is_delivered: bool) -> bool:
+    """Return whether a look shows something that a second run would do twice."""
+    is_amended = look.use is Use.AMEND and bool(look.state)
+    return look.use is Use.EFFECT or (is_amended and is_delivered)

@@ -1,29 +1,20 @@
-"""Carries out the verdicts on calls that have lacked something, and tells the user.
+"""Sends calls that have lacked something to where they get their local result.
 
-The node decides (cluster/scheduling/jobs/verdicts.py). Each of its blames is a machine
-or a Manner, and holds for the function's other calls too. The node also voids runs
-itself, for dummies and withheld files.
+A lack shows in the looks of a process (call_gaps.py), or as a run that the node has
+voided. Calls are repeated unless they have had an effect, and otherwise raise an error.
 """
 
 from __future__ import annotations
 
 import errno
-import json
 import os
-from functools import lru_cache
-from typing import NamedTuple, Sequence
+from typing import Sequence
 
-from .. import modules
-from ..calls import Future
-from ..inputs.call_files import Manners, Workaround
-from ..inputs.package_versions import version_of
-from ..inputs.states import is_file, lies_in
-from ..messages import Look, Report, Result, Seen, Unfit, Use, Whose
-from ..shared import control
-from ..source import PYTHON
+from ..calls import Future, TaskDied
+from ..inputs.call_files import DIRECT, Workaround
+from ..messages import Need, Report, Result, Seen, Unfit, Use
 from . import call_gaps
 from .call_gaps import Gap
-from .file_checks import is_incidental
 from .open_calls import OpenCalls
 from .pool_options import PoolOptions
 from .status import PoolStatus
@@ -32,14 +23,20 @@ ANY_PROGRAMS = 'To use the packages that are installed there, add programs="any"
 NEEDS_FILES = (
     "Let this machine take calls, or see `leoronic doctor` on giving nodes views"
 )
-_ask = lru_cache(maxsize=64)(control.ask)
-
-
-class NodeDecision(NamedTuple):
-    """The node's CallDecision."""
-
-    blames: Sequence[str]
-    is_failure: bool
+NODES_PATHS = '. To use the paths of each node, add programs="node"'
+# The blames of the node's cluster/scheduling/jobs/verdicts.py.
+BLAMES = {
+    "any machine but the caller's": Need.HOME,
+    "any way but the direct one": Need.DIRECT,
+    "any view": Need.DIRECT,
+}
+OUT_OF_ROOM = "it has run out of room for files"
+MANNERS = {
+    Need.HOME: frozenset([Workaround.AT_HOME]),
+    Need.DIRECT: DIRECT,
+    Need.COMPANY: DIRECT,
+    Need.RIGHTS: DIRECT | {Workaround.UNOBSERVED},
+}
 
 
 class Remedies:
@@ -52,167 +49,120 @@ class Remedies:
         self._status = status
         self._backlog = backlog
 
-    def rejects(self, report: Report, calls: Sequence[Future], had: Manners) -> str:
-        """Return why all calls that a process has are to run again, or ''."""
-        seen = report.seen
-        is_sent = "no-send" not in self._options.given
-        if seen is None:
+    def rejects(self, report: Report, calls: Sequence[Future]) -> str:
+        """Return why the calls that a process has do not count, or ''."""
+        if report.seen is None or not calls:
             return ""
-        for look in seen.looks if calls else ():
-            gap = call_gaps.gap_in(look, calls[0].files.view, seen, report)
-            if gap is None or not (is_sent or gap.lack in ("RIGHTS", "ROOM")):
-                if is_sent:
-                    self._remark_on(look, seen, calls, report)
-                continue
-            why = self.repeats(gap, calls, seen, had)
-            if why:
-                return why
-            if gap.lack != "RIGHTS":
-                text = (
-                    f"{seen.node} {gap.what}, so results may differ from this machine's"
-                )
-                self._backlog.tell(text, about=(gap.lack, seen.node))
-        self.tell_of(seen)
+        is_over = len(report.results) >= len(calls)
+        for look in report.seen.looks:
+            if look.use is Use.NEED or "no-send" not in self._options.given:
+                gap = call_gaps.gap_in(look, calls[0].files, report, is_over)
+                if gap and not (gap.is_about_node and self._options.wants_nodes_paths):
+                    self._remedy(gap, calls, report.seen.node)
+                    return gap.why
         return ""
 
-    def repeats(
-        self, gap: Gap, calls: Sequence[Future], seen: Seen, had: Manners
-    ) -> str:
-        """Have a gap judged; return why calls run again or have failed, or ''."""
+    def _remedy(self, gap: Gap, calls: Sequence[Future], node: str) -> None:
+        """Change where calls run, or fail them if nothing would help."""
         backlog = self._backlog
-        why = f"on {seen.node} it {gap.what}"
-        decision = self._decision(gap, calls[0], seen.node, seen.sight.is_at_home, had)
-        if gap.lack == "ROOM":
-            if decision.is_failure:
-                text = f"{os.strerror(errno.ENOSPC)} on {seen.node}"
-                backlog.fail(calls, OSError(errno.ENOSPC, text))
-                return why
-            backlog.tell_of_repeat(calls, why)
-        if (
-            self._status.name_of(seen.node) not in decision.blames
-            and not decision.is_failure
-        ):
-            manners = frozenset(map(Workaround, decision.blames))
-            backlog.adopt(manners, calls)
-            if manners & {Workaround.AT_HOME, Workaround.NODES_PROGRAMS}:
-                where = " on this machine" * (Workaround.AT_HOME in manners)
-                backlog.tell_of_repeat(calls, why, where)
-            return why if manners else ""
-        if all(call.needs == calls[0].needs for call in calls):
-            backlog.advice[calls[0].needs] = NEEDS_FILES
-            self._rule_out(calls[0], seen.node, f"it {gap.what}", decision)
+        needs = {call.needs for call in calls}
+        if gap.need is not Need.OTHER_NODE:
+            self.move(gap, backlog.alike(calls))
+        elif len(needs) == 1:
+            advice = NEEDS_FILES + NODES_PATHS * gap.is_about_node
+            self._rule_out(needs.pop(), node, gap.why, advice)
         else:
             for call in calls:
                 call.runs_alone = True  # That shows which function it was.
-        return why
+
+    def move(self, gap: Gap, calls: Sequence[Future]) -> None:
+        """Move all of the pool's calls to this machine; or else fail these."""
+        backlog, options = self._backlog, self._options
+        if self._is_served_at_home(gap.need):
+            backlog.manners |= MANNERS[gap.need]
+            where = "only on this machine" if gap.need is Need.HOME else "directly here"
+        elif options.may_fork:
+            backlog.forks.template_for(())
+            backlog.forks.is_used = True
+            where = "in forks of the script"
+            if options.name:
+                backlog.tell("calls in forks end with the script, and are not kept")
+        else:
+            return backlog.fail(calls, TaskDied(options.refusal(gap.why)))
+        if any(node.name != self._status.home for node in self._status.nodes):
+            backlog.tell(f"calls now run {where}: {gap.why}", about=where)
+
+    def _is_served_at_home(self, need: Need) -> bool:
+        """Return whether this machine's node can meet a need."""
+        options, slots = self._options, self._status.home_slots
+        if need is Need.FORK or not self._status.home:
+            return False
+        if need is Need.HOME:
+            return "no-send" not in options.given
+        if need is Need.COMPANY and options.may_fork and not options.name:
+            return slots >= options.most_forks
+        return need is Need.RIGHTS or options.may_run_in_place
 
     def on_unfit(self, call: Future, unfit: Unfit) -> None:
-        """Have it judged that a node could not import what a call needs."""
-        gap = Gap("PROGRAM", unfit.reason, is_certain=True)
-        decision = self._decision(
-            gap, call, unfit.node, False, self._backlog.manners_of(call)
-        )
-        self._rule_out(call, unfit.node, unfit.reason, decision)
+        """Learn that a node could not import what a call needs."""
+        is_at_home = self._status.name_of(unfit.node) == self._status.home
+        if is_at_home and self._options.may_fork and not self._backlog.forks.is_used:
+            self.move(Gap(Need.FORK, unfit.reason), ())
+        else:
+            self._rule_out(call.needs, unfit.node, unfit.reason)
 
-    def _decision(
-        self, gap: Gap, call: Future, node: str, is_at_home: bool, had: Manners
-    ) -> NodeDecision:
-        status = self._status
-        unfit = self._backlog.unfit.get(call.needs, ())
-        machine = status.name_of(node)
-        case = {
-            "lack": gap.lack,
-            "is_certain": gap.is_certain,
-            "machine": machine,
-            "is_at_home": is_at_home,
-            "machines": [each.name for each in status.nodes],
-            "home": status.home,
-            "avoided": sorted({*had, *unfit} - {machine}),
-            "may_run_in_place": self._options.may_run_in_place,
-        }
-        return NodeDecision(**json.loads(_ask("pool_verdict", json.dumps(case))))
+    def _rule_out(self, needs: str, node: str, reason: str, advice: str = "") -> None:
+        unfit = self._backlog.unfit.setdefault(needs, {})
+        unfit[self._status.name_of(node)] = reason
+        if advice:
+            self._backlog.advice[needs] = advice
+        if self._backlog.forks.is_used or self._status.is_everywhere(list(unfit)):
+            self._backlog.give_up_on(needs)
 
-    def _rule_out(
-        self, call: Future, node: str, reason: str, decision: NodeDecision
-    ) -> None:
-        self._backlog.unfit.setdefault(call.needs, {})[self._status.name_of(node)] = (
-            reason
-        )
-        if decision.is_failure and self._status.nodes:
-            self._backlog.give_up_on(call.needs)
-
-    def repeats_failure(
-        self, call: Future, result: Result, seen: Seen, had: Manners
-    ) -> str:
-        """Return why a call that a view has made fail is to run again, or ''."""
+    def repeats_failure(self, call: Future, result: Result, seen: Seen) -> str:
+        """Return why a call that has raised is to try the programs of nodes, or ''."""
         gap = call_gaps.gap_in_failure(result, seen.sight) if result.traceback else None
-        if call.manners and not result.traceback:
-            self._backlog.note_success(call)
-        if gap is None or (gap.lack != "NO_VIEW" and self._options.fixes_programs):
+        if call.uses_nodes_programs and not result.traceback:
+            self._backlog.with_nodes_programs.add(call.name)
+        if gap is None or self._options.fixes_programs or call.uses_nodes_programs:
             return ""
         call.first_failure = result
-        return self.repeats(gap, [call], seen, had)
+        call.uses_nodes_programs = True
+        call.needs += " and the node's programs"
+        self._backlog.tell(f"a call of {call.name} runs again: {gap.why}")
+        return gap.why
 
-    def _remark_on(
-        self, look: Look, seen: Seen, calls: Sequence[Future], report: Report
-    ) -> None:
-        tell = self._backlog.tell
-        node = seen.node
-        files = calls[0].files
-        if look[:2] == (Use.UNKNOWN, Whose.COPY):
-            if files.uses_files and not seen.sight.has_real_paths:
-                text = f"{node} can't tell if calls lack files outside this directory"
-                tell(f"{text} ({look.state})", about=("blind", node))
-        elif look.use is Use.AWAIT and call_gaps.is_missed(look, files.view):
-            what = "is gone" if look.state else "exists"
-            tell(
-                f"warning: calls on {node} do not see that {look.path} {what} here now"
-            )
-        elif look.whose is Whose.NODE and look.use is Use.LEFT:
-            is_over = len(report.results) >= len(calls)  # or one may yet remove it
-            is_wanted = lies_in(look.path, *files.outside) or (
-                is_over and "/." not in look.path
-            )
-            if is_wanted and is_file(look.state) and call_gaps.stays_behind(look):
-                tell(
-                    f"what calls wrote to {look.path} stays on {node}",
-                    about=("stays", ""),
-                )
-        elif look.whose is Whose.NODE and look.use in (Use.STAT, Use.READ, Use.LIST):
-            is_named = lies_in(look.path, *files.outside)
-            if is_named or not is_incidental(look.path, files.view):
-                if call_gaps.differs(look, files.view):
-                    text = f"calls on {node} use its own {look.path}, not yours"
-                    tell(text, about=("differs", node))
-
-    def tell_of(self, seen: Seen) -> None:
-        """Pass on a process's warnings, and warn of its other versions."""
-        for note in seen.notes:
-            self._backlog.tell(note)
-        for package, theirs in sorted(seen.versions.items()):
-            if (package, theirs) not in self._backlog.told:
-                ours = "" if modules.is_own(package) else version_of(package)
-                ours = PYTHON if package == "Python" else ours
-                text = f"{seen.node} has {package} {theirs}, and this script has {ours}"
-                text = f"warning: {text}; results may differ" * (
-                    ours not in ("", theirs)
-                )
-                self._backlog.tell(text, about=(package, theirs))
-
-    def on_void(self, task: str, calls: Sequence[Future], is_plain: bool) -> str:
-        """Learn from a run that the node has voided; return why, or ''.
-
-        `is_plain`: the calls can have done nothing but change their copy.
-        """
-        why, missed = self._status.voids.pop(task, ("", ""))
-        blame = self._status.blames.pop(task, "")
-        self._backlog.missed += [missed] if missed else []
-        if blame in (Workaround.AT_HOME, Workaround.WITHOUT_VIEW):
-            self._backlog.adopt(frozenset([Workaround(blame)]), calls)
-        elif any(blame == node.name for node in self._status.nodes):
-            for needs in {call.needs for call in self._backlog.open_calls()}:
-                self._backlog.unfit.setdefault(needs, {})[blame] = why
-                self._backlog.advice[needs] = ANY_PROGRAMS
-        if why and (blame or not is_plain):
-            self._backlog.tell_of_repeat(calls, why)
+    def on_void(self, task: str, calls: Sequence[Future]) -> str:
+        """Learn from a run that the node has voided; return why, or ''."""
+        backlog = self._backlog
+        why, missed, blame, node = self._status.take_void(task)
+        backlog.missed += [missed] if missed else []
+        is_at_home = node == self._status.home and self._options.may_run_in_place
+        if not calls:
+            return why
+        if blame in BLAMES or (blame == OUT_OF_ROOM and is_at_home):
+            self._remedy(Gap(BLAMES.get(blame, Need.DIRECT), why), calls, node)
+        elif blame == OUT_OF_ROOM:
+            for needs in {call.needs for call in calls}:
+                text = f"{os.strerror(errno.ENOSPC)} on {node}"
+                backlog.advice[needs] = OSError(errno.ENOSPC, text)
+                self._rule_out(needs, node, why)
+        elif any(blame == each.name for each in self._status.nodes):
+            for needs in {call.needs for call in backlog.open_calls()}:
+                backlog.unfit.setdefault(needs, {})[blame] = why
+                backlog.advice[needs] = ANY_PROGRAMS
         return why
+
+    def repeat(self, calls: Sequence[Future], why: str, has_effects: bool) -> None:
+        """Run calls again whose run does not count, unless that would do harm."""
+        for call in calls if has_effects else ():
+            call.failures += 1
+            if call.first_failure is not None:
+                self._backlog.finish(call, call.first_failure)
+            elif call.failures > self._options.retries:
+                text = (
+                    f"{call.name} would have to run again ({why}), but may have sent "
+                    "or changed something. Allow it with retries=1, or use direct=True"
+                )
+                self._backlog.fail([call], TaskDied(text))
+        self._backlog.requeue_lost(calls, why)

@@ -5,6 +5,7 @@
 2. A named pool prefers tasks, which a killed script does not interrupt. It uses
    workers when starting processes for the pending calls would be a large part of
    the work. standby.py then makes the calls outlive the script.
+3. Once a call has needed a fork of the script, all go to such workers.
 """
 
 from __future__ import annotations
@@ -12,17 +13,19 @@ from __future__ import annotations
 import time
 from typing import NamedTuple
 
+from ..inputs.call_files import Workaround
+from .call_gaps import Gap
 from .link import NodeLink
 from .open_calls import OpenCalls
 from .queued import SETUP_FACTOR, TRIAL_S, QueuedCalls
+from .remedies import Remedies
 from .standby import Standbys
-from .warm import NEEDED, WarmWorkers
+from .warm import WarmWorkers
 from .worker_links import WorkerLinks
 
 TASK_START_S = 0.2  # the least that starting a task is assumed to take
 OVERDUE_S = 2.0  # a call that has waited this long for a worker may go anywhere
 HEAVY_SETUP_S = 0.5  # from here on, imports and the initializer are worth saving
-IDLE = "the pool had been idle for long"
 
 
 class ScriptState(NamedTuple):
@@ -42,6 +45,7 @@ class Router:
         self._backlog = backlog
         self._lends_core = lends_core
         self._is_named = bool(link.options.name)
+        self._remedies = Remedies(link.options, link.status, backlog)
         self._queued = QueuedCalls(link, backlog)
         self._standbys = Standbys(link, backlog, self._queued)
         self._worker_links = WorkerLinks(
@@ -54,11 +58,17 @@ class Router:
         backlog = self._backlog
         queued = self._queued
         workers = self._worker_links.workers
-        backlog.pending.extend(c for c in backlog.admit() if not queued.adopt(c))
+        for call in backlog.admit():
+            if not queued.adopt(call):
+                backlog.pending.append(call)
+                if call.need is not None:
+                    self._remedies.move(Gap(*call.need), [call])
         is_closing = script.may_close and not backlog.open
-        needs_cores = queued.is_waiting()
-        uses_workers = not needs_cores and self._prefers_workers(script.is_leaving)
-        is_insured = self._is_named and not self._lends_core
+        has_forks = backlog.forks.is_used
+        needs_cores = queued.is_waiting() and not has_forks
+        prefers_workers = has_forks or self._prefers_workers(script.is_leaving)
+        uses_workers = prefers_workers and not needs_cores
+        is_insured = self._is_named and not (self._lends_core or has_forks)
         if is_insured:
             self._standbys.cover(workers, uses_workers, script.is_urgent)
         if uses_workers:
@@ -68,9 +78,7 @@ class Router:
             is_limited = bool(self._link.options.max_workers)
             busy = [w.task for w in workers if w.calls and w.view and is_limited]
             queued.dispatch(script.is_urgent, after=busy)
-        self._warm.tend(
-            script.has_cancelled, NEEDED if needs_cores else IDLE * is_closing
-        )
+        self._warm.tend(script.has_cancelled, needs_cores or is_closing)
         queued.tend(script.has_cancelled)
         self._standbys.save(is_closing or script.is_leaving)
         if queued.adding or self._standbys.has_unsaved() or self._link.deletions:
@@ -108,8 +116,11 @@ class Router:
             backlog.pending.popleft()
         self._warm.dispatch(self._lends_core)
         status = self._link.status
-        if status.own_slots == status.slots or any(
-            worker.is_idle for worker in self._worker_links.workers
+        is_at_home = backlog.forks.is_used or Workaround.AT_HOME in backlog.manners
+        if (
+            is_at_home
+            or status.own_slots == status.slots
+            or any(worker.is_idle for worker in self._worker_links.workers)
         ):
             queued.take_back_overflow()
         elif not self._is_named and self._is_too_much_for_workers():

@@ -136,7 +136,6 @@ class Session:
             try:
                 asyncio.run(self._serve(setup, initializer))
             except Exception as problem:
-                backlog.why_replaced = "the pool lost its node"
                 failures = 1 if self.slots else failures + 1
                 if failures >= RECONNECTS or not isinstance(problem, ConnectionError):
                     backlog.fail(backlog.open_calls(), problem)

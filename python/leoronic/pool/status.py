@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import math
 import time
-from typing import NamedTuple
+from typing import Container, NamedTuple
 
 from .pool_options import PoolOptions
 
@@ -53,8 +53,9 @@ class PoolStatus:
         self.slots = 1  # how many calls can run at once
         self.own_slots = 1  # of those, on nodes that are not borrowed
         self.tasks: dict[str, TaskStatus] = {}
-        self.voids: dict[str, list[str]] = {}  # by task: why, and a missed dummy
-        self.blames: dict[str, str] = {}  # likewise: what its next run avoids
+        self._voids: dict[str, list[str]] = {}  # by task: why, and a missed dummy
+        self._blames: dict[str, str] = {}  # likewise: what its next run avoids
+        self.connected: dict[str, bool] = {}  # likewise: whether that run has
         self._places: dict[str, str] = {}  # by task: the node that has got it
         self.home_slots = 0  # how many calls the script's node can run at once
         self._paces: dict[str, float] = {}  # by node; a greater one is slower
@@ -62,6 +63,7 @@ class PoolStatus:
         self.calls_compute = True  # Otherwise a slow node is no slower.
         self.ended_at = math.inf  # when the tasks of the pool's previous run ended
         self._options = options
+        self._names: dict[str, str] = {}  # what `name_of` has found
         self._stuck_since: dict[str, float] = {}
 
     def update(self, line: bytes | str) -> list[TaskStatus]:
@@ -76,14 +78,16 @@ class PoolStatus:
                 node.is_called(w) or w in node.tags for w in options.given.get("on", ())
             )
         ]
+        self._names = {}
         self.home = next((n.name for n in self.nodes if n.name == news.get("home")), "")
         self.slots = self._count_slots(self.nodes) or 1
         borrowed = [node for node in self.nodes if node.is_borrowed]
         own = [node for node in self.nodes if not node.is_borrowed]
         has_own_only = not borrowed and BORROWED not in options.given.get("on", ())
         self.own_slots = self.slots if has_own_only else self._count_slots(own)
-        self.voids.update(news.get("voids", {}))
-        self.blames.update(news.get("blames", {}))
+        self._voids.update(news.get("voids", {}))
+        self._blames.update(news.get("blames", {}))
+        self.connected.update(news.get("connected", {}))
         self._places.update(news.get("places", {}))
         self.home_slots = self._count_slots([n for n in own if n.name == self.home])
         self._paces = news.get("paces", {})
@@ -100,6 +104,16 @@ class PoolStatus:
                 self._stuck_since.pop(task.id, None)
         return new
 
+    def take_void(self, task: str) -> tuple[str, str, str, str]:
+        """Return why a run was void, the dummy that it opened, its blame and node."""
+        why, missed = self._voids.pop(task, ("", ""))
+        return why, missed, self._blames.pop(task, ""), self._places.get(task, "")
+
+    def sent_to_absent_home(self, blames: Container[str]) -> list[str]:
+        """Return the waiting tasks with some blames, if this machine takes no calls."""
+        known = () if self.home else self._blames.items()
+        return [t for t, its in known if its in blames and self.state(t) == "waiting"]
+
     def _count_slots(self, nodes: list[NodeStatus]) -> int:
         options = self._options
         is_alone = "alone" in options.given
@@ -108,8 +122,10 @@ class PoolStatus:
 
     def name_of(self, word: str) -> str:
         """Return the name of the node that a task knows as $LEORONIC_NODE."""
-        names = [node.name for node in self.nodes if node.is_called(word)]
-        return word if word in names or len(names) != 1 else names[0]
+        if word not in self._names:
+            names = [node.name for node in self.nodes if node.is_called(word)]
+            self._names[word] = word if word in names or len(names) != 1 else names[0]
+        return self._names[word]
 
     def pace(self, node: str) -> float:
         """Return how many times as long as at home a call takes on a node."""

@@ -9,7 +9,7 @@ from typing import NamedTuple, Sequence
 
 from ..calls import Future
 from ..inputs.call_files import WorkspaceFiles
-from ..inputs.states import ABSENT, contents_at, is_file, status_at
+from ..inputs.states import contents_at, is_file, status_at
 from ..messages import Look, Report, Result, Seen, Use, Whose
 from ..shared.file_status import is_touched_since
 from .call_gaps import unseen
@@ -43,19 +43,14 @@ class StoredLooks:
             self._count = next(failed, len(self.looks))
         return self.looks[self._count] if self._count < count else None
 
-    def has_outputs(self, count: int, view: WorkspaceFiles, backlog: OpenCalls) -> bool:
-        """An altered output only gets a warning, as many calls may write one file."""
+    def has_outputs(self, count: int, view: WorkspaceFiles) -> bool:
+        """Return whether the files that the first looks have left are still so."""
         for index in range(self._output_count, count):
             path, state = self.looks[index][2:4]
             is_last = self._outputs.get(path) == index
             if is_last and is_file(state) and not is_incidental(path, view):
-                now = contents_at(os.path.join(view.home, path))
-                if now == ABSENT:
+                if contents_at(os.path.join(view.home, path)) != state:
                     return False
-                if now != state:
-                    text = f"warning: {path} has changed since a stored call wrote it"
-                    remedy = "Remove it to have it written again"
-                    backlog.tell(f"{text}. {remedy}", about=("output", ""))
             self._output_count = index + 1
         return True
 
@@ -103,7 +98,7 @@ class StoredResult(NamedTuple):
             why = f"{self.seen.node} could not tell what they rest on ({look.state})"
             backlog.tell_of_recomputing(why)
         if look is None and link.options.may_run_in_place:  # Then all files come home.
-            return stored_looks.has_outputs(self.looks, files.view, backlog)
+            return stored_looks.has_outputs(self.looks, files.view)
         return look is None
 
 
@@ -113,15 +108,13 @@ def stored_in(reports: Sequence[Report]) -> list[StoredResult]:
     stored_looks = StoredLooks(reports)
     seen = None
     count = 0
-    versions: dict[str, str] = {}
     stdout = stderr = b""
     for report in reports:
         stdout = stdout + report.stdout
         stderr = stderr + report.stderr
         if report.seen is not None:
             count += len(report.seen.looks)
-            versions.update(report.seen.versions)
-            seen = report.seen._replace(looks=[], versions=versions)
+            seen = report.seen._replace(looks=[])
         for result in report.results:
             found.append(
                 StoredResult(result, stdout, stderr, seen, stored_looks, count)

@@ -6,13 +6,14 @@ import json
 import os
 import shlex
 import sys
+import tempfile
 import time
 from typing import Mapping, NamedTuple, Sequence
 
 from ..inputs.call_files import LikelyFiles, Manners, Workaround
 from ..inputs.states import lies_in
 from ..messages import PROGRAM, Plan, ScriptSite, dumps, identity_of
-from ..pickling.process_state import INCIDENTAL_VARIABLE
+from ..pickling.process_state import INCIDENTAL_VARIABLE, variables_in
 from ..pickling.uses import Blob
 from ..shared.handover import (
     DESCRIPTION,
@@ -52,7 +53,9 @@ class TaskRequest(NamedTuple):
     missed: Sequence[str] = ()  # see PoolHandover
 
 
-def origin_of(directory: str, named: Sequence[str], manners: Manners) -> ScriptSite:
+def origin_of(
+    directory: str, named: Sequence[str], manners: Manners, options: PoolOptions
+) -> ScriptSite:
     """Describe the script's machine, for tasks that are added now."""
     return ScriptSite(
         directory=directory,
@@ -65,8 +68,9 @@ def origin_of(directory: str, named: Sequence[str], manners: Manners) -> ScriptS
         named=named,
         present=list(filter(os.path.exists, named)),
         since_ns=time.time_ns(),
-        is_in_place=Workaround.IN_PLACE in manners,
+        temporary=tempfile.gettempdir(),
         is_observed=Workaround.UNOBSERVED not in manners,
+        keeps_results=bool(options.name),
     )
 
 
@@ -117,24 +121,28 @@ def write_description(
         outside=task_request.files.outside,
         unignored=task_request.files.view.unignored,
         prefixes=[path for path in prefixes if path != task_request.files.view.home],
-        # The script's PATH would change what `python` and `requirements` mean.
-        variables={} if options.chooses_python else _variables(),
+        variables=_variables(options),
         missed=task_request.missed,
         uses_views=Workaround.WITHOUT_VIEW not in task_request.manners,
-        is_plain_at_home=Workaround.PLAIN_AT_HOME in task_request.manners,
+        is_plain_at_home=Workaround.QUICK in task_request.manners,
         outlives_script=bool(options.name) and not task_request.is_for_workers,
         withheld=task_request.files.view.withheld,
         sent_outside=task_request.files.view.sent_outside,
         ignores_modes=task_request.files.view.ignores_modes,
+        is_exact=True,
     )
     with open(os.path.join(folder, DESCRIPTION), "w") as file:
         json.dump(handover._asdict(), file)
 
 
-def _variables() -> dict[str, str]:
+def _variables(options: PoolOptions) -> dict[str, str]:
     """A worker sets PYTHONPATH itself, and only if it has the script's Python."""
+    # The script's PATH would change what `python` and `requirements` mean.
+    variables = (
+        variables_in(os.environ) if options.chooses_python else os.environ.copy()
+    )
     return {
         name: value
-        for name, value in os.environ.copy().items()
+        for name, value in variables.items()
         if name != "PYTHONPATH" and not INCIDENTAL_VARIABLE.fullmatch(name)
     }

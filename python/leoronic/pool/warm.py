@@ -18,7 +18,9 @@ import math
 import time
 
 from ..calls import Future
+from ..inputs.call_files import Workaround
 from ..messages import Batch
+from .forks import Template
 from .link import Ending, NodeLink, small_blobs
 from .open_calls import OpenCalls
 from .pacing import Pacing
@@ -30,7 +32,6 @@ BATCH_S = 0.1  # short calls are sent together until they take this long
 BATCH_CALLS, BATCH_BYTES = 2000, 1 << 20
 LOOKS_KEPT = 50_000
 HOLD_S = 1.0  # the longest that a busy worker keeps results for the sake of its files
-NEEDED = "other tasks needed its cores"
 YIELD_S = 0.2  # an idle worker ends after this, if other work is waiting for its node
 TURN_S, SETUP_FACTOR = 2.0, 5  # a busy one gives way after 2 s, or 5 times its setup
 SURPLUS_S = 1.0  # a worker that is still queued is deleted after this long unwanted
@@ -70,18 +71,20 @@ class WarmWorkers:
                 if worker.held:  # With its files home, it may be able to take others.
                     self._worker_links.collect(worker)
                 else:  # It must not stand in their way.
-                    self._worker_links.retire(
-                        worker, "calls needed other files or packages"
-                    )
+                    self._worker_links.retire(worker)
         if self._backlog.head() is None:
             return
+        if self._backlog.forks.is_used:
+            return self._start_forks()
         if lends_core and not any(worker.view is None for worker in workers):
-            self._start_locally()
+            self._start_locally(self._backlog.pending[0], None)
         most = status.own_slots if lends_core else self._pacing.most_workers(workers)
+        if Workaround.AT_HOME in self._backlog.manners:
+            most = status.home_slots or 1
         self._start_workers(most + lends_core)
         self._start_starter()
 
-    def tend(self, has_cancelled: bool, why_all_go: str) -> None:
+    def tend(self, has_cancelled: bool, must_all_go: bool) -> None:
         """Collect the files of idle workers, and end the unwanted ones."""
         now = time.monotonic()
         status = self._link.status
@@ -93,31 +96,29 @@ class WarmWorkers:
             if worker.is_leaving or worker.is_collected:
                 continue
             if worker.writer is None or worker.rehearsed:
-                self._tend_starting(worker, why_all_go, stuck.get(worker.task, ""))
+                self._tend_starting(worker, must_all_go, stuck.get(worker.task, ""))
             elif worker.is_idle:
-                self._tend_idle(worker, why_all_go)
+                self._tend_idle(worker, must_all_go)
             elif has_cancelled and not any(c.is_open for c in worker.calls.values()):
-                worker.why_ended = "a running call was cancelled"
                 self._worker_links.stop(worker)
             elif self._link.options.timeout_s:
                 self._run_clock(worker, min(elapsed, now - worker.busy_at))
 
     def _tend_starting(
-        self, worker: WorkerRecord, why_all_go: str, obstacle: str
+        self, worker: WorkerRecord, must_all_go: bool, obstacle: str
     ) -> None:
         is_queued = self._link.status.state(worker.task) == "waiting"
         is_surplus = time.monotonic() > self._wanted_at + SURPLUS_S
         if worker.is_starter and (obstacle or not self._all_are_cold()):
             is_surplus = True
-        if why_all_go or (is_queued and is_surplus):
+        if must_all_go or (is_queued and is_surplus):
             self._worker_links.stop(worker)
         elif obstacle:
             self._on_stuck(worker, obstacle)
 
-    def _tend_idle(self, worker: WorkerRecord, why_all_go: str) -> None:
-        why = why_all_go or self._reason_to_go(worker)
-        if why is not None:
-            self._worker_links.retire(worker, why)
+    def _tend_idle(self, worker: WorkerRecord, must_all_go: bool) -> None:
+        if must_all_go or self._must_go(worker):
+            self._worker_links.retire(worker)
         elif worker.held:
             self._worker_links.collect(worker)
 
@@ -131,33 +132,37 @@ class WarmWorkers:
     def _must_pause(self, worker: WorkerRecord) -> bool:
         """Return whether an idle worker gets no call now, even if some are pending."""
         is_due = bool(worker.held) and time.monotonic() > worker.held_at + HOLD_S
-        return is_due or self._reason_to_go(worker) is not None
+        return is_due or self._must_go(worker)
 
-    def _reason_to_go(self, worker: WorkerRecord) -> str | None:
-        """Return why an idle worker must end; '' if the user has asked for that."""
+    def _must_go(self, worker: WorkerRecord) -> bool:
+        """Return whether an idle worker must end."""
         if worker.calls_given >= self._link.options.calls_per_process:
-            return ""
-        now = time.monotonic()
-        status = self._link.status.tasks.get(worker.task)
-        turn = max(TURN_S, SETUP_FACTOR * self._backlog.setup_seconds)
+            return True
         if self._link.options.name and len(worker.basis.looks) > LOOKS_KEPT:
-            return "calls had used too many files to keep track of"
-        if status is not None and status.must_leave:
-            return f"{worker.hello.node} stopped taking tasks"
-        if status is None or status.rival is None:
-            return None
+            return True
+        status = self._link.status.tasks.get(worker.task)
+        if status is None or status.must_leave or status.rival is None:
+            return status is not None and status.must_leave
+        now = time.monotonic()
+        turn = max(TURN_S, SETUP_FACTOR * self._backlog.setup_seconds)
         outranks = status.rival < self._link.options.priority
         has_had_turn = not outranks and now > worker.connected_at + turn
-        return NEEDED if has_had_turn or now > worker.idle_at + YIELD_S else None
+        return has_had_turn or now > worker.idle_at + YIELD_S
 
     def _may_run(self, worker: WorkerRecord, call: Future) -> bool:
         """Return whether a worker suits a call, apart from its files."""
         node = worker.hello.node
+        forks = self._backlog.forks
+        if forks.is_used and worker.template is not (call.template or forks.latest):
+            return False
+        if worker.view is None:
+            is_unfit = not forks.is_used and node in self._backlog.unfit.get(
+                call.needs, ()
+            )
+            return worker.directory == call.files.view.home and not is_unfit
         if node in call.avoids or node in self._backlog.unfit.get(call.needs, ()):
             return False
-        return worker.view is None or self._backlog.fits(
-            call, worker.manners, worker.moot_manners
-        )
+        return self._backlog.fits(call, worker.manners)
 
     def _can_run(self, worker: WorkerRecord, call: Future) -> bool:
         updates = worker.updates_for(call) if self._may_run(worker, call) else None
@@ -338,8 +343,22 @@ class WarmWorkers:
             if worker.task not in tasks:
                 link.end(worker.task, Ending("gone", "it was not added"))
 
-    def _start_locally(self) -> None:
-        """Start a worker on the core of the task that this pool was created in."""
-        worker = WorkerRecord(f"{self._link.transient_name}-local", None, "")
+    def _start_forks(self) -> None:
+        """Start forks of the script. Their node does not count their cores."""
+        limit = self._link.options.most_forks
+        workers = self._worker_links.workers
+        forks = [w for w in workers if w.template and not w.is_leaving]
+        starting = [w for w in forks if w.writer is None or w.rehearsed]
+        room = limit - sum(1 for w in workers if w.calls or w in forks)
+        for call in itertools.islice(self._backlog.pending, len(starting), limit):
+            if room > 0 and call.is_open:
+                room -= 1
+                self._start_locally(call, call.template or self._backlog.forks.latest)
+
+    def _start_locally(self, call: Future, template: Template | None) -> None:
+        """Start a fork, or else a worker on the core of the task that has this pool."""
+        task = f"{self._link.transient_name}-local-{next(self._numbers)}"
+        worker = WorkerRecord(task, None, "")
+        worker.template, worker.directory = template, call.files.view.home
         self._worker_links.workers.append(worker)
         self._link.spawn(self._worker_links.attend_locally(worker))

@@ -12,10 +12,12 @@ import json
 import math
 import os
 import pickle
+import signal
 import socket
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from typing import Callable, Sequence
 
 from ..calls import Future, TaskDied, show_output
@@ -35,26 +37,20 @@ from ..messages import (
     Seen,
     Sight,
     Unfit,
-    Use,
     WantBlob,
-    Whose,
     encode,
 )
 from ..pickling import logs
 from ..shared.control import JOINED
 from ..shared.handover import LoadedPrograms
-from .call_gaps import Gap, is_missed
-from .file_checks import is_overtaken, lost_updates, set_aside
-from .link import Ending, NodeLink, PortChannel, small_blobs
+from .link import STATUS_S, Ending, NodeLink, PortChannel, small_blobs, sockets
 from .open_calls import OpenCalls
 from .package import PACKAGE
-from .queued import FINISHED
 from .remedies import Remedies
 from .task_folder import origin_of
 from .worker_record import BlobCopy, WorkerRecord
 
 LOOK_S = 0.2  # how often a worker without a connection is checked for being lost
-STATUS_S = 0.02
 GRACE_S = 5.0  # a worker that has not noticed its closed connection by then is deleted
 FAILED_STARTS_MAX = 3
 LOCAL_ENTRY_POINT = (
@@ -89,10 +85,9 @@ class WorkerLinks:
 
     # --- ending workers ---------------------------------------------------------------
 
-    def retire(self, worker: WorkerRecord, why: str) -> None:
-        """Tell an idle worker to end, for a reason that the user may hear."""
+    def retire(self, worker: WorkerRecord) -> None:
+        """Tell an idle worker to end."""
         self._dismiss(worker, lambda: worker.send(Batch([], {})))
-        worker.why_ended = why
 
     def stop(self, worker: WorkerRecord, keeps_files: bool = False) -> None:
         """End a worker, even in the middle of a call."""
@@ -107,13 +102,10 @@ class WorkerLinks:
 
     def _discard(self, worker: WorkerRecord, why: str) -> None:
         """End a worker without its files, and run its unfinished calls again."""
-        if worker.basis.has_effects:
-            self._backlog.tell_of_repeat(worker.unfinished(), why)
-        self._backlog.requeue(worker.unfinished())
+        self._remedies.repeat(worker.unfinished(), why, worker.basis.has_effects)
         worker.calls = {}
         worker.held = []
         worker.rehearsed = []
-        worker.why_ended = why
         self.stop(worker)
 
     def time_out(self, worker: WorkerRecord) -> None:
@@ -124,7 +116,6 @@ class WorkerLinks:
         node = worker.hello.node
         text = f"{calls[0].name} failed on {node}: timeout after {limit:g} s"
         worker.interrupted = self._blame(worker, calls, TaskDied(text))
-        worker.why_ended = "a call ran out of time"
         self.stop(worker, keeps_files=True)
 
     def _leave(self, worker: WorkerRecord) -> None:
@@ -177,11 +168,8 @@ class WorkerLinks:
         is_orderly = ending.state == "done" and not ending.output
         if is_orderly or ending.state not in ("done", "failed"):
             return ending
-        status = self._link.status
-        deadline = time.monotonic() + GRACE_S
-        while status.state(worker.task) not in FINISHED and time.monotonic() < deadline:
-            await asyncio.sleep(STATUS_S)
-        known = status.tasks.get(worker.task)
+        await self._link.await_status(worker.task)
+        known = self._link.status.tasks.get(worker.task)
         if ending.is_void or (worker.writer and known is not None and known.is_lost):
             return Ending("gone", ending.description)
         return ending
@@ -189,25 +177,38 @@ class WorkerLinks:
     async def attend_locally(self, worker: WorkerRecord) -> None:
         """Start a worker as a child of this process, and serve it until it ends."""
         ours, theirs = socket.socketpair()
+        sockets.add(ours)
+        options, setup, process = self._link.options, self._link.setup, None
         with theirs:
-            words = [LOCAL_ENTRY_POINT, os.path.dirname(PACKAGE), str(theirs.fileno())]
-            command = [sys.executable, "-B", "-c", *words]
-            process = subprocess.Popen(command, pass_fds=[theirs.fileno()])
+            if worker.template is None:
+                words = [
+                    LOCAL_ENTRY_POINT,
+                    os.path.dirname(PACKAGE),
+                    str(theirs.fileno()),
+                ]
+                command = [sys.executable, "-B", "-c", *words]
+                process = subprocess.Popen(command, pass_fds=[theirs.fileno()])
+                pid = process.pid
+            else:
+                pid = worker.template.fork(theirs)
+                options, setup = (
+                    options._replace(name=""),
+                    setup._replace(settings=[], loggers=[]),
+                )
         channel = PortChannel(*await asyncio.open_connection(sock=ours))
         try:
             small = small_blobs(self._link.setup_blobs)
-            origin = origin_of(os.getcwd(), (), frozenset([Workaround.IN_PLACE]))
-            origin = origin._replace(is_observed=bool(self._link.options.name))
-            channel.writer.write(
-                encode(Plan(self._link.setup, origin, {}, small, {}, ""))
-            )
+            origin = origin_of(worker.directory, (), frozenset(), options)
+            node = self._link.status.home or socket.gethostname()
+            channel.writer.write(encode(Plan(setup, origin, {}, small, {}, node)))
             await self._converse(worker, channel, has_greeting=False)
         finally:
             channel.writer.close()
             if worker.calls or worker.is_stopped:
-                process.kill()
-            code = process.wait()
-        self._settle(worker, Ending("failed", f"a local worker ended (exit {code})"))
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
+            code = f" (exit {process.wait()})" if process else ""
+        self._settle(worker, Ending("failed", f"a child of the script ended{code}"))
 
     async def _converse(
         self, worker: WorkerRecord, channel: PortChannel, has_greeting: bool
@@ -259,10 +260,11 @@ class WorkerLinks:
         self, worker: WorkerRecord, channel: PortChannel, hello: Hello
     ) -> None:
         worker.hello = hello._replace(node=self._link.status.name_of(hello.node))
+        if worker.hello.node == self._link.status.home:
+            worker.manners |= {Workaround.AT_HOME}
         worker.writer = channel.writer
         worker.connected_at = worker.idle_at = time.monotonic()
         self._failed_starts = 0
-        self._backlog.note_new_process()
         self._link.changed.set()
 
     async def _on_blob(self, worker: WorkerRecord, message: WantBlob | BlobAt) -> None:
@@ -288,6 +290,7 @@ class WorkerLinks:
         calls = list(worker.calls.values())
         first = (calls or worker.rehearsed)[0]
         if worker.seen.sight is Sight.FULL and first.submitted_at > worker.added_at:
+            worker.basis.has_effects = False  # These calls have not begun.
             return self._discard(worker, "a package may have been installed since")
         worker.calls = {}
         worker.rehearsed = []
@@ -299,41 +302,37 @@ class WorkerLinks:
 
     def _objection(self, worker: WorkerRecord, report: Report) -> str:
         """Take note of what a worker has used; return why that spoils its calls."""
-        looks = report.seen.looks if report.seen else []
-        worker.seen, copies = report.seen or worker.seen, worker.basis.extend(looks)
+        copies = []
+        if report.seen is not None:
+            worker.note_seen(report.seen)
+            copies = worker.basis.extend(report.seen.looks)
         calls = [c for c in worker.calls.values() if c.id not in report.returned]
         if not self._link.options.name:  # No stored result rests on them.
             worker.basis.looks.clear()
-        if worker.view is None:
-            self._remedies.tell_of(worker.seen)
-            return ""
-        for view in {c.files.view for c in calls if worker.may_be_outdated_for(c)}:
-            look = worker.basis.first_outdated(copies, view)
-            if look is not None:
-                return f"a worker's copy of {look.path} was out of date"
-        for look in looks:
-            if look[:2] == (Use.AWAIT, Whose.COPY) and not look.state:
-                if is_missed(look, worker.view):
-                    why = f"it waits for {look.path}, which its copy of the files lacks"
-                    self._backlog.tell_of_repeat(calls, why)
-                    return why
+        if worker.seen.sight is not Sight.IN_PLACE:
+            for view in {c.files.view for c in calls if worker.may_be_outdated_for(c)}:
+                look = worker.basis.first_outdated(copies, view)
+                if look is not None:
+                    return f"a worker's copy of {look.path} was out of date"
+        if report.seen is not None:
+            looks = list(map(worker.basis.dated, report.seen.looks))
+            report = report._replace(seen=report.seen._replace(looks=looks))
         rulings = self._remedies
-        had = worker.manners
         failures = ((worker.calls[result.id], result) for result in report.results)
-        why = rulings.rejects(report, calls or worker.rehearsed, had)
-        whys = (rulings.repeats_failure(*pair, worker.seen, had) for pair in failures)
+        why = rulings.rejects(report, calls or worker.rehearsed)
+        whys = (rulings.repeats_failure(*pair, worker.seen) for pair in failures)
         return why or max(whys, default="")
 
     def _on_report(self, worker: WorkerRecord, report: Report) -> None:
         backlog = self._backlog
         pace = self._link.status.pace(worker.hello.node)
         objection = self._objection(worker, report)
+        backlog.requeue([worker.calls.pop(name) for name in report.returned])
         if objection:
             return self._discard(worker, objection)
         show_output(report.stdout, report.stderr)
         logs.show(report.logged)
         self._learn_setup(worker, report.setup_seconds)
-        backlog.requeue([worker.calls.pop(name) for name in report.returned])
         calls = [worker.calls.pop(result.id) for result in report.results]
         if calls:
             worker.unanswered_s = 0.0
@@ -357,6 +356,7 @@ class WorkerLinks:
                 other.has_writing_peers |= other is not worker
         elif calls:
             self._deliver(worker, report, calls)
+        worker.basis.has_effects &= bool(worker.calls or worker.held)
 
     def _learn_setup(self, worker: WorkerRecord, seconds: float) -> None:
         """A cold machine's first start says little about the next."""
@@ -371,58 +371,44 @@ class WorkerLinks:
         self._link.spawn(self._collect(worker))
 
     async def _collect(self, worker: WorkerRecord) -> None:
+        claimed, worker.basis.claimed = worker.basis.claimed, []
+        assert worker.view is not None
+        paths = [os.path.join(worker.view.home, path) for path in claimed]
         try:
-            # Whoever builds on a file must find it unchanged until it is replaced.
-            async with self._link.amending if worker.basis.amended else asyncio.Lock():
-                if not self._is_overtaken(worker):
-                    words = "pool_collect", worker.task, worker.hello.run
-                    self._on_collected(
-                        worker, **json.loads(await self._link.ask(*words))
-                    )
+            # Whoever has made an empty directory may count on being the only one.
+            async with self._link.claiming if claimed else asyncio.Lock():
+                if any(map(os.path.lexists, paths)) and not worker.basis.has_effects:
+                    return self._discard(worker, "another call has made its directory")
+                words = "pool_collect", worker.task, worker.hello.run
+                self._on_collected(worker, **json.loads(await self._link.ask(*words)))
         except ValueError:
-            self.retire(worker, "its files could come home only with its end")
+            self.retire(worker)
         finally:
             worker.is_collected = False
 
-    def _is_overtaken(self, worker: WorkerRecord) -> bool:
-        """Repeat a worker's calls if a file that they changed has changed here too."""
-        view = worker.view
-        calls = worker.unfinished()
-        for look in worker.basis.amended if calls else ():
-            assert view is not None
-            is_folded = look.path in view.files and view.files[look.path].data is None
-            if not is_folded and is_overtaken(look, view):
-                gap = Gap("SHARING", f"changes {look.path}, which others change too")
-                if not look.state or self._remedies.repeats(
-                    gap, calls, worker.seen, worker.manners
-                ):
-                    self._discard(
-                        worker, f"a worker's copy of {look.path} was out of date"
-                    )
-                    return True
-        return False
-
     def _on_collected(
-        self, worker: WorkerRecord, paths: list[str], notes: list[str]
+        self,
+        worker: WorkerRecord,
+        paths: Sequence[str] = (),
+        notes: Sequence[str] = (),
+        problem: str = "",
     ) -> None:
         assert worker.view is not None
+        if problem:
+            self._backlog.fail(worker.unfinished(), OSError(problem))
+            return self._discard(worker, problem)
         # This comes first, since the script may act on a result at once.
         worker.basis.note_delivery(paths, worker.view.home)
         self._release(worker, notes)
-        for path in set_aside(paths, notes):
-            self.retire(worker, f"a worker's copy of {path} was out of date")
 
     def _release(self, worker: WorkerRecord, notes: Sequence[str]) -> None:
         """Answer the calls whose files have been delivered."""
-        held = worker.held
-        worker.held = []
-        lost = lost_updates([look.path for look in worker.basis.amended], notes)
-        worker.basis.amended = []
+        held, worker.held = worker.held, []
+        worker.basis.has_effects = False
         for note in notes:
             self._backlog.tell(note)
         for report, calls in held:
-            if not self._backlog.fail_if_update_is_lost(calls, lost):
-                self._deliver(worker, report, calls)
+            self._deliver(worker, report, calls)
 
     def _deliver(
         self, worker: WorkerRecord, report: Report, calls: list[Future]
@@ -436,8 +422,8 @@ class WorkerLinks:
                 self._backlog.finish(call, result)
                 good += [] if result.traceback else [result]
         self._backlog.repeat(again)
-        if good and self._link.options.name:
-            seen = Seen(worker.hello.node, worker.seen.sight, worker.basis.looks, {})
+        if good and self._link.options.name and worker.template is None:
+            seen = Seen(worker.hello.node, worker.seen.sight, worker.basis.looks)
             saved = report._replace(results=good, seen=seen)
             self._on_results(calls[0].name, saved)
 
@@ -447,11 +433,15 @@ class WorkerLinks:
         error = TaskDied(ending.description)
         self.workers.remove(worker)
         self._leave(worker)
-        is_plain = not worker.basis.has_effects
-        why = self._remedies.on_void(worker.task, worker.unfinished(), is_plain)
-        if worker.calls_given:
-            backlog.why_replaced = why or worker.why_ended or backlog.why_replaced
-        self._settle_held(worker, ending, why)
+        why = self._remedies.on_void(
+            worker.task, worker.unfinished() or worker.rehearsed
+        )
+        if why:  # What a running call has done last is known only to the node.
+            has_connected = worker.calls and worker.task in self._link.status.connected
+            has_effects = worker.basis.has_effects or bool(has_connected)
+            self._remedies.repeat(worker.unfinished(), why, has_effects)
+            worker.calls, worker.held = {}, []
+        self._settle_held(worker, ending)
         running = list(worker.calls.values())
         for call in list(backlog.pending) if worker.rehearsed else ():
             if (
@@ -476,14 +466,15 @@ class WorkerLinks:
                 text = f"no worker has started: {ending.description}"
                 backlog.fail(list(backlog.pending), TaskDied(text))
 
-    def _settle_held(self, worker: WorkerRecord, ending: Ending, void: str) -> None:
+    def _settle_held(self, worker: WorkerRecord, ending: Ending) -> None:
         held = [call for _, calls in worker.held for call in calls]
         if ending.undelivered:
             self._backlog.fail(held, OSError(ending.undelivered))
+        elif ending.state == "failed" and ending.notes:  # Not all changes count.
+            text = "; ".join([ending.description, *ending.notes])
+            self._backlog.fail(held, TaskDied(text))
         elif ending.state in ("done", "failed"):
             self._release(worker, ending.notes)
-        elif void:
-            self._backlog.requeue_lost(held, void)
         else:
             self._backlog.repeat(held)
 

@@ -8,17 +8,12 @@ import time
 from typing import NamedTuple
 
 from ..calls import Future
-from ..inputs.call_files import (
-    FOR_FILES,
-    FileAtSubmit,
-    Manners,
-    Workaround,
-    WorkspaceFiles,
-)
+from ..inputs.call_files import FileAtSubmit, Manners, Workaround, WorkspaceFiles
 from ..inputs.states import lies_in
 from ..messages import OUTSIDE, Hello, NewFile, Report, Seen, Sight, encode
 from ..pickling.uses import Blob
 from .file_checks import WorkerLooks
+from .forks import Template
 
 UPDATE_BYTES = 16 << 20  # For more, a new worker is quicker: nodes share what they get.
 
@@ -37,17 +32,18 @@ class WorkerRecord:
         self.needs = needs
         self.manners = manners
         self.added_at = time.monotonic()  # Its copies of files are no older.
-        self.seen = Seen("", Sight.PLAIN, [], {})  # as in its latest report
+        self.seen = Seen("", Sight.PLAIN, [])  # as in its latest report
         self.basis = WorkerLooks()
         # None: it is a child of the script, in the same directory.
         self.view = view
+        self.template: Template | None = None  # if it is a fork of the script
+        self.directory = ""  # of such a child
         self.is_updated = False  # It has had another view.
         self.has_writing_peers = False  # Other workers have written files in its life.
         self.is_starter = False  # It is to run at home while the others are starting.
         self.hello = Hello("", "")
         self.writer: asyncio.StreamWriter | None = None  # None until it has connected
         self.is_leaving = False  # it gets no more calls
-        self.why_ended = "a call ended its process, or its node was lost"
         self.is_stopped = False  # the pool has ended it in the middle of a call
         self.calls: dict[str, Future] = {}  # that it is running
         self.rehearsed: list[Future] = []  # a copy of the one that it gets ready for
@@ -74,13 +70,13 @@ class WorkerRecord:
             self.calls or self.rehearsed or self.is_collected
         )
 
-    @property
-    def moot_manners(self) -> Manners:
-        """Those that make no difference where it runs."""
-        if self.seen.sight is Sight.VIEW_AT_HOME:
-            return frozenset([Workaround.IN_PLACE])
-        is_away = self.seen.node and not self.seen.sight.is_at_home
-        return FOR_FILES if is_away else frozenset()
+    def note_seen(self, seen: Seen) -> None:
+        """Learn where it runs, and so which manners it really has."""
+        self.seen = seen
+        if seen.sight is Sight.IN_PLACE:
+            self.manners |= {Workaround.WITHOUT_VIEW}
+        else:
+            self.manners -= {Workaround.QUICK}
 
     def may_be_outdated_for(self, call: Future) -> bool:
         """Return whether it was added before a call, or with other files."""

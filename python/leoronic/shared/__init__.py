@@ -9,6 +9,7 @@ import only each other and the standard library.
     tree, small_files,            choosing the files that go with a task
     file_choice, ignore
     privacy, credentials          the files that must not leave the machine
+    secret_variables              the variables that must not leave it
     decoding                      text in any encoding
     handover                      what a pool leaves for its node when it adds tasks
 """

@@ -14,6 +14,7 @@ from typing import Mapping, NamedTuple, Sequence
 
 DESCRIPTION, LOADED, FILES = "handover.json", "loaded.json", "files"
 WAY_VARIABLE = "LEORONIC_POOL_WAY"  # tells a pool's task in which way it runs
+WHOLE_AT_HOME = "whole"  # its value in a view of the whole tree on the script's machine
 
 
 class LoadedPrograms(NamedTuple):
@@ -38,3 +39,4 @@ class PoolHandover(NamedTuple):
     withheld: Sequence[str] = ()  # files that privacy.py has kept out of the prefetch
     sent_outside: Sequence[str] = ()  # the paths of `send` outside the directory
     ignores_modes: bool = False  # as in Consent
+    is_exact: bool = False  # Its workers can follow the rule for tasks.

@@ -187,7 +187,7 @@ TASK_OPTIONS = (
     ),
     TaskOption(
         "--direct", "run it on this machine, in the real directory",
-        ("run", "map", "add"), START,
+        ("run", "map", "add", "pool"), START,
     ),
     TaskOption(
         "--send PATH", "also send this file or directory, whatever its size",
@@ -211,7 +211,7 @@ TASK_OPTIONS = (
     ),
     TaskOption(
         "--no-remove", "keep the files that it removes",
-        ("run", "map", "add"), OTHER,
+        SHELL_AND_POOL, OTHER,
     ),
     TaskOption(
         "--mirror", "remove them even with --results, --no-results or --no-send",

@@ -7,7 +7,7 @@ import pytest
 
 from commands.software.called import CalledPrograms
 from node.software import probing, system
-from node.software.exported import travelling
+from node.software.exported import screen
 from node.software.job_setting import setting_at_home, setting_elsewhere
 from node.software.profile import Variables
 from records.needs import Needs, decode_needs, encode_needs, text_of_needs
@@ -52,7 +52,7 @@ def test_the_programs_that_a_line_calls_are_found(line, expected):
     "DB_PASS SSHPASS SSH_AUTH_SOCK DISPLAY TMPDIR LEORONIC_HOME PWD _".split(),
 )
 def test_secrets_and_variables_of_a_login_are_not_sent(name):
-    assert travelling({name: "x"}) == {}
+    assert screen({name: "x"}).travelling == {}
 
 
 @pytest.mark.parametrize(
@@ -75,7 +75,7 @@ def test_secrets_and_variables_of_a_login_are_not_sent(name):
     ],
 )
 def test_a_value_with_a_password_is_not_sent(value):
-    assert travelling({"WHERE": value}) == {}
+    assert screen({"WHERE": value}).travelling == {}
 
 
 @pytest.mark.parametrize(
@@ -94,18 +94,18 @@ def test_a_value_with_a_password_is_not_sent(value):
     ],
 )
 def test_an_ordinary_value_is_sent(value):
-    assert travelling({"WHERE": value}) == {"WHERE": value}
+    assert screen({"WHERE": value}).travelling == {"WHERE": value}
 
 
 def test_a_session_with_a_random_value_is_not_sent():
-    assert travelling({"APP_SESSION": "5f1d" * 10}) == {}
+    assert screen({"APP_SESSION": "5f1d" * 10}).travelling == {}
 
 
 def test_variables_that_only_resemble_secrets_are_sent():
     names = "PATH AUTHOR KEYBOARD MONKEY PASSES TOKENIZERS_PARALLELISM _JAVA_OPTIONS"
     names += " SESSION MRI_SESSION BYPASS_CACHE LOWPASS COMPASS SORT_KEY MAX_TOKENS"
     variables = dict.fromkeys(names.split(), "https://ann@example.org:8080/a")
-    assert travelling(variables) == variables
+    assert screen(variables).travelling == variables
 
 
 def test_the_nodes_lc_all_does_not_override_the_callers_language():

@@ -16,7 +16,8 @@ from tests.support.machines.bare_lan import BARE_I386, Setup, bare_lan
 
 pytestmark = pytest.mark.timeout(1500)  # with debootstrap and pip
 PYTHON = "/usr/bin/python3"  # The machine's user may not be able to read any other.
-RUN = "source ~/venv/bin/activate; PYTHONPATH=~/leoronic/python python script.py"
+PYTHON_OF_VENV = "PYTHONPATH=~/leoronic/python PATH=~/venv/bin:$PATH python"
+RUN = PYTHON_OF_VENV + " script.py"
 GRID_SEARCH = """
 import sys
 import joblib, leoronic.joblib
@@ -102,7 +103,7 @@ class TestWithViews:
 @pytest.mark.parametrize(
     "worker", [Setup(has_views=False), Setup(BARE_I386)], ids=["plain", "i386"]
 )
-def test_without_a_full_view_files_are_right_and_versions_are_compared(worker):
+def test_without_a_full_view_a_node_uses_its_own_packages_and_the_scripts_files(worker):
     text = """
 import os, rare
 from leoronic import Cluster
@@ -122,10 +123,6 @@ print(*Cluster("kept").submit(call).result())
         folder = script_in(caller, "versions", text)
         _, first, err = caller.sh(f"echo old >.k; {RUN}", 300, cwd=folder)
         assert first.split()[:2] == [b"1.26", b"old"], err
-        *others, warning = err.splitlines()
-        assert len(others) == (worker.system != BARE_I386)  # That has the same Python.
-        assert all(b"has Python 3.9, and this script has" in line for line in others)
-        assert b"has rare 1.26, and this script has 2.4" in warning
         assert caller.check(RUN, folder) == first.decode()
         assert caller.check(f"echo new >.k; {RUN}", folder).split()[1] == "new"
 

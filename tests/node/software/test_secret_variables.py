@@ -9,7 +9,7 @@ import zlib
 
 import pytest
 
-from node.software.exported import screen, travelling
+from node.software.exported import screen
 from tests.support import requires
 
 KEY = "sk-4f9a1c77e02b"
@@ -42,7 +42,7 @@ def packed(data, compress=zlib.compress, encode=base64.urlsafe_b64encode):
     ids=lambda text: text if text.isidentifier() else "",
 )
 def test_no_copy_of_a_secret_is_sent(name, value):
-    assert travelling({**SECRETS, name: value, "SEED": "1"}) == {"SEED": "1"}
+    assert screen({**SECRETS, name: value, "SEED": "1"}).travelling == {"SEED": "1"}
 
 
 def test_what_does_not_travel_stays_unless_each_task_has_its_own():
@@ -65,7 +65,7 @@ def test_a_chance_resemblance_keeps_nothing_back():
         "_ModuleTable001_": base64.b64encode(b'_ModuleTable_={mT={"gcc"}}').decode(),
         "GRID": packed(b"1,2,3" * 99),
     }
-    assert travelling({**withheld, **variables}) == variables
+    assert screen({**withheld, **variables}).travelling == variables
 
 
 @pytest.mark.parametrize(
@@ -85,11 +85,12 @@ def test_git_works_with_all_its_settings_but_the_secret_one(tmp_path, key, value
     exported = {"PATH": os.environ["PATH"], "GIT_CONFIG_COUNT": "4"}
     for n, setting in enumerate([(key, value), *ordinary.items()]):
         exported[f"GIT_CONFIG_KEY_{n}"], exported[f"GIT_CONFIG_VALUE_{n}"] = setting
-    sent = travelling(exported)
+    sent = screen(exported).travelling
     listed = subprocess.check_output(
         ["git", "config", "--list"], env=sent, cwd=str(tmp_path), text=True
     )
     assert listed.splitlines()[-3:] == ["=".join(each) for each in ordinary.items()]
     assert {**sent, **screen(exported).staying.values} == exported
     assert KEY not in str(sent) and "insteadof=\n" not in listed
-    assert not travelling({"GIT_CONFIG_PARAMETERS": f"'a.b'='c' '{key}'='{value}'"})
+    parameters = f"'a.b'='c' '{key}'='{value}'"
+    assert not screen({"GIT_CONFIG_PARAMETERS": parameters}).travelling

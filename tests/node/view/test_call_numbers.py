@@ -33,8 +33,10 @@ def test_the_pool_monitors_the_right_calls(number_of, architecture):
     ours = {call.name: call.numbers[column] for call in system_calls.CALLS}
     ours["seccomp"] = system_calls.SECCOMP[column]
     theirs = {name: number_of(architecture, name) for name in ours}
+    for name in "fcntl", "ftruncate":
+        theirs[name] = number_of(architecture, name + "64") or theirs[name]
     if architecture == I386:  # libseccomp gives the way through socketcall.
-        theirs["connect"] = 362
+        theirs["socket"] = 359
     if architecture == 0xC00000F3:  # RISC-V leaves that number of ARM's unused.
         theirs["renameat"] = ours["renameat"]
     assert ours == theirs

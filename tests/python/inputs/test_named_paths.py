@@ -189,7 +189,7 @@ def test_neither_sends_the_home_directory_even_behind_a_link(top, monkeypatch):
         lambda: named_paths({"d/late"}, [], False),
     ],
 )
-def test_a_file_whose_status_cannot_be_read_is_reported(tmp_path, monkeypatch, search):
+def test_a_file_whose_status_cannot_be_read_is_left_out(tmp_path, monkeypatch, search):
     def failing(examine):
         def call(path, **options):
             if str(path).endswith("late"):
@@ -202,5 +202,4 @@ def test_a_file_whose_status_cannot_be_read_is_reported(tmp_path, monkeypatch, s
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(os, "stat", failing(os.stat))
     monkeypatch.setattr(os, "lstat", failing(os.lstat))
-    with pytest.warns(UserWarning, match="calls will not see d/late"):
-        search()
+    assert "late" not in str(search())

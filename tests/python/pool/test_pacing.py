@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from leoronic.messages import Hello, Result
+from leoronic.pool.forks import Forks
 from leoronic.pool.open_calls import OpenCalls
 from leoronic.pool.pacing import Pacing
 from leoronic.pool.pool_options import PoolOptions
@@ -33,7 +34,7 @@ def scene(waiting, seconds, pace=5, size=0, **news):
     nodes = [{"name": name, **rest} for name in ("laptop", "old")]
     news = {"home": "laptop", "paces": {"laptop": 1, "old": pace}, **news}
     status.update(json.dumps({"nodes": nodes, "tasks": [], **news}))
-    backlog = OpenCalls(None)
+    backlog = OpenCalls(None, Forks(int, {}))
     backlog.pending.extend(call(size) for _ in range(waiting))
     backlog.finished_at = time.monotonic()
     backlog.learn("f", [Result("", b"", "", seconds)], 1)

@@ -160,7 +160,7 @@ with Cluster("both", max_workers=1) as pool:
 
 
 @pytest.mark.slow
-def test_a_node_that_joins_is_used_and_its_loss_loses_no_call(tmp_path):
+def test_a_node_that_joins_is_used_and_its_loss_loses_no_call(tmp_path, gates):
     text = """
 import os, time
 from leoronic import Cluster
@@ -168,8 +168,8 @@ from leoronic import Cluster
 def stay(x):
     address = os.environ["LEORONIC_NODE"].partition("@")[2]
     if address == "127.0.0.113":
-        open(REACHED, "w").close()
-    while not os.path.exists(GATE):
+        open("/proc/self/root" + REACHED, "w").close()
+    while not os.path.exists("/proc/self/root" + GATE):  # The monitor ignores /proc.
         time.sleep(0.02)
     return x
 
@@ -178,7 +178,7 @@ with Cluster() as pool:
     print(pool._max_workers, flush=True)
     print([call.result() for call in calls])
 """
-    reached, gate, folder = tmp_path / "reached", tmp_path / "gate", tmp_path / "script"
+    reached, gate, folder = gates / "reached", gates / "gate", tmp_path / "script"
     folder.mkdir()
     cluster = Cluster(2, first=112, env={"LEORONIC_CORES": "1"})
     try:

@@ -15,7 +15,6 @@ import multiprocessing
 import os
 import random
 import socket
-import sqlite3
 import sys
 import threading
 import typing
@@ -37,7 +36,6 @@ LOCK = threading.Lock()
 MISSING = object()
 REGISTRY = {}
 MODEL = None
-DATABASE = sqlite3.connect(":memory:")
 
 
 class Colour(enum.Enum):
@@ -149,10 +147,6 @@ def model():
     return MODEL
 
 
-def query():
-    return DATABASE.execute("select 6 * 7").fetchone()
-
-
 def draws(_):
     return os.getpid(), random.random(), draw()
 
@@ -182,7 +176,7 @@ def main():
         print(pool.submit(dispatch, "triple").result())
         found = pool.submit(objects, Colour.RED, Job(1)).result()
         print(found, found[0] is Colour.BLUE, type(found[2]) is Job)
-        print(pool.submit(import_inside).result(), pool.submit(query).result())
+        print(pool.submit(import_inside).result())
         print(pool.submit(beside).result())
         paths = ["data.txt", Path("data.txt"), HERE / "data.txt"]
         print(

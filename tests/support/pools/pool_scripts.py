@@ -56,6 +56,14 @@ def scientific_python():
     return subprocess.check_output(["bash", "-c", script, *words], text=True).strip()
 
 
+def python_of(version):
+    """Return a Python of some version, which is installed if necessary."""
+    script = 'source "$0"; find_version "$1" || install_version "$1"'
+    words = ["bash", "-c", script, str(CHECKOUT / "tests/environments.bash"), version]
+    found = subprocess.run(words, stdout=subprocess.PIPE, text=True).stdout.strip()
+    return found or pytest.skip(f"this machine has no Python {version}")
+
+
 @lru_cache(maxsize=None)
 def _compile_package(python, program):
     """Scripts write no bytecode, so each would otherwise compile the whole package."""

@@ -63,37 +63,34 @@ def home(caller):
 
 
 def run(caller, folder, text, mode):
-    """Run a script, which must succeed; return its pid, stdout and stderr."""
+    """Run a script, which must succeed; return its stdout and stderr."""
     folder.mkdir(exist_ok=True)
     (folder / "script.py").write_text(text.replace("MODE", repr(mode)))
     env = {"PYTHONPATH": str(caller.node.program / "python")}
-    script = 'echo $$; exec "$LEORONIC_PYTHON" -B script.py'
+    script = '"$LEORONIC_PYTHON" -B script.py'
     code, out, err = caller.sh(script, folder, env=env)
     assert code == 0, err
-    return (*out.split("\n", 1), err)
+    return out, err
 
 
-@pytest.mark.parametrize("text", [LOG, DATABASE, MAPPING], ids=["log", "db", "mapping"])
+@pytest.mark.parametrize(
+    "text, mode",
+    [(LOG, "a"), (LOG, "w"), (DATABASE, "a"), (MAPPING, "a")],
+    ids=["log", "new log", "db", "mapping"],
+)
 @pytest.mark.slow
-def test_a_script_ends_with_the_file_of_a_process_pool(caller, home, text):
+def test_a_script_ends_with_the_file_of_a_process_pool(caller, home, text, mode):
+    if mode == "w" or text == MAPPING:  # These calls must move.
+        caller.allow_any_way()
     local = caller.top / "local"
-    _, expected, _ = run(caller, local, LOCAL + text, "a")
-    _, out, err = run(caller, home, OURS + text, "a")
+    expected, _ = run(caller, local, LOCAL + text, mode)
+    out, err = run(caller, home, OURS + text, mode)
     assert out == expected, err
     assert sorted(os.listdir(str(home))) == sorted(os.listdir(str(local)))
 
 
-def test_a_script_is_told_why_a_result_is_beside_its_log(caller, home):
-    pid, out, err = run(caller, home, OURS + LOG, "w")
-    assert (out, tree(home)["run.log.1"]) == (
-        "script 0\nscript 1\nscript 2\n\n",
-        "call 0\n",
-    )
-    assert f"(pid {pid}); the result is in run.log.1" in err
-
-
 def test_no_line_of_successive_calls_is_lost_in_silence(caller, home):
-    _, out, err = run(caller, home, OURS + LOG.replace("file=log, ", ""), "a")
+    out, err = run(caller, home, OURS + LOG.replace("file=log, ", ""), "a")
     named = [path.read_text() for path in home.glob("run.log.*") if path.name in err]
     assert all(f"call {n}" in "".join([out, *named]) for n in range(3)), err
 

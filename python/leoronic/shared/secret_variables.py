@@ -57,6 +57,40 @@ _BASE64 = re.compile(r"(?:[\w+/-]{60,76}\n)*[\w+/-]+", re.ASCII)
 _BASE64_CHARS_MIN = 11  # for 8 bytes
 _ANY_HEADER = 32 + zlib.MAX_WBITS  # zlib's or gzip's
 _VARIABLE_NAME = re.compile(r"[A-Z][A-Z0-9_]{6,}")
+# Without these no task would work, even if a password happens to be the user's name.
+_ESSENTIAL = frozenset(["PATH", "HOME", "USER", "LOGNAME"])
+GIT_KEY = re.compile(r"GIT_CONFIG_KEY_\d+")
+_GIT_PARAMETER = re.compile(r"'([^'=]+)'?='?([^']*)")  # as `git -c` exports them
+
+
+def secret_names(exported: Mapping[str, str]) -> set[str]:
+    """Return the names of the variables that hold a secret, or a copy of one."""
+    secrets = {name: exported[name] for name in exported if _is_secret(name, exported)}
+    found_in = Secrets(secrets).found_in
+    others = exported.keys() - secrets.keys() - _ESSENTIAL
+    return {*secrets, *(name for name in others if found_in(exported[name]))}
+
+
+def _is_secret(name: str, exported: Mapping[str, str]) -> bool:
+    """Return whether an exported variable holds a secret.
+
+    A setting of git is judged by its own name, not by that of its variable.
+    """
+    value = exported[name]
+    key = name.replace("_VALUE_", "_KEY_")
+    if GIT_KEY.fullmatch(name):
+        return looks_secret("", value)
+    if GIT_KEY.fullmatch(key):
+        return _is_secret_setting(exported.get(key, ""), value)
+    settings = _GIT_PARAMETER.findall(value) if name == "GIT_CONFIG_PARAMETERS" else []
+    return looks_secret(name, value) or any(_is_secret_setting(*s) for s in settings)
+
+
+def _is_secret_setting(key: str, value: str) -> bool:
+    name = key.rpartition(".")[2].lower()
+    if name == "signingkey":  # It only says which key to use.
+        return looks_secret("", value)
+    return name == "extraheader" or looks_secret(name, value)
 
 
 def looks_secret(name: str, value: str) -> bool:
