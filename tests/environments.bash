@@ -50,7 +50,7 @@ find_version() { # 3.7: prints an interpreter of just that version
 	return 1
 }
 
-install_version() { # 3.14: prints an interpreter of that version, installed from conda-forge
+install_version() { # 3.15: prints an interpreter of that version, installed from conda-forge
 	local folder
 	folder=$(cache_folder)/python-$1
 	if ! real_python "$folder/bin/python" "$1"; then

@@ -5,6 +5,7 @@
 It prints seconds. pools.py copies it into a folder, beside the module `slow`.
 """
 
+import hashlib
 import os
 import statistics
 import sys
@@ -100,6 +101,38 @@ def shared_argument(kind):
         return timed(lambda: bytes(executor.map(*calls)), data[:1000])
 
 
+def double(array):
+    return array * 2
+
+
+def large_array(kind):
+    import numpy
+
+    arrays = (numpy.full(5_000_000, float(x)) for x in range(20))
+    with executor_of(kind) as executor:
+
+        def work():
+            return [executor.submit(double, each).result()[-1] for each in arrays]
+
+        return timed(work, [2.0 * x for x in range(20)])
+
+
+def checksum(path):
+    with open(path, "rb") as file:
+        return hashlib.sha256(file.read()).hexdigest()
+
+
+def read_files(kind):
+    os.mkdir("data")
+    names = [f"data/{number}" for number in range(200)]
+    for name in names:
+        with open(name, "wb") as file:
+            file.write(os.urandom(1_000_000))
+    expected = list(map(checksum, names))
+    with executor_of(kind) as executor:
+        return timed(lambda: list(executor.map(checksum, names)), expected)
+
+
 def examine(count):
     return timed(lambda: sum(os.path.exists("slow.py") for _ in range(count)), count)
 
@@ -126,11 +159,12 @@ def grid_search(kind):
     if kind == "dask":
         with executor_of(kind):
             return fit("dask")
-    if kind == "cluster":
-        import leoronic.joblib
+    if kind in ("processes", "loky"):
+        return fit({"processes": "multiprocessing"}.get(kind, kind))
+    import leoronic.joblib
 
-        leoronic.joblib.register()
-    return fit({"cluster": "leoronic", "processes": "multiprocessing"}.get(kind, kind))
+    leoronic.joblib.register()
+    return fit("leoronic")
 
 
 if __name__ == "__main__":

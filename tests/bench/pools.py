@@ -25,7 +25,7 @@ from tests.support.versions import releases
 
 PACKAGES = "joblib", "scikit-learn", "dask[distributed]"
 PYTHON = os.path.realpath(sys.executable)  # outside the environment of the tests
-RELEASE = "da2bdfe"
+RELEASE = os.environ.get("RELEASE", "986b9a5e")  # the commit of the executor "released"
 SLOW_MODULE = """
 import time
 END = time.process_time() + 1
@@ -39,6 +39,8 @@ WORKS = {
     "grid_search": "GridSearchCV, 60 fits, s",
     "many_calls": "10,000 calls of 1 ms, s",
     "shared_argument": "10 MB shared by 1,000 calls, s",
+    "large_array": "20 calls that get and return 40 MB, s",
+    "read_files": "200 calls that each read a file of 1 MB, s",
     "paths": "1,000 uses of a path within a call, ms",
 }
 EXECUTORS = {
@@ -50,12 +52,8 @@ EXECUTORS = {
     "released": RELEASE,
 }
 LEFT_OUT = {
-    ("rounds", "released"),  # It imports again for every call, which takes minutes.
     ("grid_search", "named"),  # joblib makes the pool
-    ("grid_search", "released"),  # It has no backend.
-    ("shared_argument", "dask"),  # These two would hold 10 GB of copies.
-    ("shared_argument", "released"),
-    ("paths", "released"),  # It does not send the file.
+    ("shared_argument", "dask"),  # It would hold 10 GB of copies.
 }
 
 
