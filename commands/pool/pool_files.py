@@ -17,8 +17,8 @@ from node.links.services import Service
 async def pool_collect(call: Call) -> None:
     """leoronic_pool_collect ID RUN: deliver what an idle warm worker has written.
 
-    Prints the paths and the notes as JSON, or the problem if a part has not arrived.
-    If this is refused, the files come home when the worker ends, or its run is void.
+    Prints the paths and the notes as JSON, or the problem if a part is missing.
+    If this is refused, the files come home at the worker's end, or are void.
     """
     _, (name, run_key) = call.parse(2, 2)
     record = lookup.find_task(call.core, name)

@@ -11,7 +11,7 @@ from node.kernel.copy_filter import CopyQuestioner as OfAllCalls
 from node.kernel.question_filter import CONNECTING
 
 
-class Questioner(OfAllCalls):
+class PoolQuestioner(OfAllCalls):
     """Asks only about connections."""
 
     calls = CONNECTING
@@ -22,4 +22,4 @@ class Questioner(OfAllCalls):
         return []
 
 
-CopyQuestioner = Questioner  # The parent process asks for either name.
+Questioner = CopyQuestioner = PoolQuestioner  # The parent process asks for either name.

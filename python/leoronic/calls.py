@@ -14,7 +14,14 @@ from .messages import Need, Request, Result
 from .pickling.uses import Blob
 
 if TYPE_CHECKING:
-    from .pool.forks import Template
+    import socket
+    from typing import Protocol
+
+    class Forking(Protocol):
+        """A template of pool/forks.py."""
+
+        def fork(self, link: socket.socket) -> int:
+            """Start a worker that talks over a socket, and return its pid."""
 
     BaseFuture = futures.Future[object]
 else:
@@ -41,7 +48,7 @@ class Captured(NamedTuple):
     needs: str  # equal for calls that the same nodes can run
     files: LikelyFiles
     need: tuple[Need, str] | None = None  # that is known at submit, with its reason
-    template: Template | None = None  # of the forks that can run it
+    template: Forking | None = None  # of the forks that can run it
 
 
 class Future(BaseFuture):

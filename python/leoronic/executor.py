@@ -92,7 +92,7 @@ class Cluster(futures.Executor):
         method = getattr(mp_context, "get_start_method", lambda: mp_context)()
         self._is_spawning = method in ("spawn", "forkserver")
         start = partial(initializer, *self._initargs) if initializer else int
-        self._forks = Forks(start, self._options.variables)
+        self._forks = Forks(partial(_serve_in_fork, start), self._options.variables)
         self._backlog = OpenCalls(ProgressBar() if progress else None, self._forks)
         self._backlog.manners = (
             DIRECT if "direct" in self._options.given else frozenset()
@@ -264,3 +264,9 @@ class Cluster(futures.Executor):
     def nodes(self) -> Table:
         """Return the nodes of the cluster."""
         return Table(json.loads(ask("nodes", "--json")))
+
+
+def _serve_in_fork(start: Callable[[], object], descriptor: int) -> None:
+    from .on_node.warm_worker import serve_locally
+
+    serve_locally(descriptor, start)

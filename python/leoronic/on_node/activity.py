@@ -55,7 +55,7 @@ def _has_sent_since(descriptor: int, since: float) -> bool:
     return False
 
 
-class Idleness:
+class CallIdleness:
     """Tells a call that waits from one that computes."""
 
     def __init__(self) -> None:

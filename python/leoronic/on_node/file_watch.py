@@ -13,7 +13,7 @@ from ..inputs import states
 from ..messages import EFFECT, LENGTH, Look, Need, NewFile, Plan, Use, Whose, look_for
 from ..shared import control
 from . import own_reading
-from .activity import Idleness, NetworkUse
+from .activity import CallIdleness, NetworkUse
 from .held_files import held_files, put
 from .look_log import FORGET, Doubt, LookLog, NewSocket, Touch, is_cut_short, shape_of
 from .own_reading import unobserved
@@ -53,7 +53,7 @@ class FileWatch:
         self._told: list[str] | None = None  # how those files were written
         self._has_effects = self._was_refused_room = False
         self._network = NetworkUse()
-        self._idleness = Idleness()
+        self._idleness = CallIdleness()
         is_wanted = here.has_copies or here.origin.keeps_results
         obstacle = self._start_monitor(plan) if is_wanted else ""
         self._is_blind = bool(obstacle) or not is_wanted

@@ -24,23 +24,25 @@ from ..settings import Setting
 
 
 class Forks:
-    """The templates of one pool. `start` calls its initializer."""
+    """The templates of one pool. `serve` makes a fork work over a descriptor."""
 
     def __init__(
-        self, start: Callable[[], object], variables: Mapping[str, str]
+        self, serve: Callable[[int], object], variables: Mapping[str, str]
     ) -> None:
         self.is_used = False  # Once it is, all calls that have not started go to forks.
-        self.latest: Template | None = None  # for the calls that have none of their own
+        self.latest: ScriptTemplate | None = None  # for calls without their own
         self.settings: Sequence[Setting] = ()  # at the first submit, for a later fork
-        self._start = start
+        self._serve = serve
         self._variables = variables  # of the option `env`
         self._lock = threading.Lock()
 
-    def template_for(self, snapshots: Sequence[Reachable]) -> Template:
+    def template_for(self, snapshots: Sequence[Reachable]) -> ScriptTemplate:
         """Return a template that has what some calls could not be sent."""
         with self._lock:
             if self.latest is None or not all(map(self.latest.has, snapshots)):
-                self.latest = Template(lambda: self._prepare(snapshots), self._start)
+                self.latest = ScriptTemplate(
+                    lambda: self._prepare(snapshots), self._serve
+                )
             return self.latest
 
     def _prepare(self, snapshots: Sequence[Reachable]) -> None:
@@ -62,11 +64,11 @@ class Forks:
             self.latest.close()
 
 
-class Template:
+class ScriptTemplate:
     """A process that forks workers. It ends when this object is dropped."""
 
     def __init__(
-        self, prepare: Callable[[], None], start: Callable[[], object]
+        self, prepare: Callable[[], None], serve: Callable[[int], object]
     ) -> None:
         own = ["__main__", *modules.loaded_own_modules()]
         values = [v for name in own for v in vars(sys.modules[name]).copy().values()]
@@ -76,9 +78,9 @@ class Template:
         self._values = {id(value): value for value in values}
         self._orders, theirs = multiprocessing.Pipe()
         with theirs:
-            arguments = self._orders, theirs, prepare, start
+            arguments = self._orders, theirs, prepare, serve
             context = multiprocessing.get_context("fork")
-            self._process = context.Process(target=_serve, args=arguments)
+            self._process = context.Process(target=_keep_forking, args=arguments)
             self._process.start()
         self._hang_up = util.Finalize(self, _hang_up, [self._orders], exitpriority=1)
 
@@ -103,20 +105,18 @@ def _hang_up(orders: connection.Connection[int, int]) -> None:
         end.shutdown(socket.SHUT_RDWR)
 
 
-def _serve(
+def _keep_forking(
     scripts_end: connection.Connection[int, int],
     orders: connection.Connection[int, int],
     prepare: Callable[[], None],
-    start: Callable[[], object],
+    serve: Callable[[int], object],
 ) -> None:
-    from ..on_node.warm_worker import serve_locally
-
     def work(descriptor: int) -> None:
         orders.close()
         signal.signal(signal.SIGINT, on_interrupt)
         if "numpy.random" in sys.modules:  # Otherwise all would draw alike.
             sys.modules["numpy.random"].seed()
-        serve_locally(descriptor, start)
+        serve(descriptor)
 
     scripts_end.close()
     on_interrupt = signal.signal(signal.SIGINT, signal.SIG_IGN) or signal.SIG_DFL

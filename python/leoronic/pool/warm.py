@@ -16,17 +16,20 @@ import copy
 import itertools
 import math
 import time
+from typing import TYPE_CHECKING
 
 from ..calls import Future
 from ..inputs.call_files import Workaround
 from ..messages import Batch
-from .forks import Template
 from .link import Ending, NodeLink, small_blobs
 from .open_calls import OpenCalls
 from .pacing import Pacing
 from .task_folder import TaskRequest, program_files
 from .worker_links import WorkerLinks
 from .worker_record import WorkerRecord
+
+if TYPE_CHECKING:
+    from ..calls import Forking
 
 BATCH_S = 0.1  # short calls are sent together until they take this long
 BATCH_CALLS, BATCH_BYTES = 2000, 1 << 20
@@ -355,7 +358,7 @@ class WarmWorkers:
                 room -= 1
                 self._start_locally(call, call.template or self._backlog.forks.latest)
 
-    def _start_locally(self, call: Future, template: Template | None) -> None:
+    def _start_locally(self, call: Future, template: Forking | None) -> None:
         """Start a fork, or else a worker on the core of the task that has this pool."""
         task = f"{self._link.transient_name}-local-{next(self._numbers)}"
         worker = WorkerRecord(task, None, "")

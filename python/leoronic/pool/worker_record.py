@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from ..calls import Future
 from ..inputs.call_files import FileAtSubmit, Manners, Workaround, WorkspaceFiles
@@ -13,7 +13,9 @@ from ..inputs.states import lies_in
 from ..messages import OUTSIDE, Hello, NewFile, Report, Seen, Sight, encode
 from ..pickling.uses import Blob
 from .file_checks import WorkerLooks
-from .forks import Template
+
+if TYPE_CHECKING:
+    from ..calls import Forking
 
 UPDATE_BYTES = 16 << 20  # For more, a new worker is quicker: nodes share what they get.
 
@@ -36,7 +38,7 @@ class WorkerRecord:
         self.basis = WorkerLooks()
         # None: it is a child of the script, in the same directory.
         self.view = view
-        self.template: Template | None = None  # if it is a fork of the script
+        self.template: Forking | None = None  # if it is a fork of the script
         self.directory = ""  # of such a child
         self.is_updated = False  # It has had another view.
         self.has_writing_peers = False  # Other workers have written files in its life.

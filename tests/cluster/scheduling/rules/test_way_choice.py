@@ -118,7 +118,7 @@ def choice(worker, task="usual", restrictions="nothing", is_served=True):
         (
             "home",
             "pool, no files",
-            (Way.PLAIN, "its calls need no view on their own machine"),
+            (Way.PLAIN, "its calls run directly in your directory"),
         ),
         # --programs mine overrides these, but makes nothing possible.
         ("other", "--programs mine", FULL),
@@ -159,7 +159,7 @@ def test_a_job_avoids_only_the_ways_that_its_runs_blame(worker, restrictions, ex
         ("viewless home", ".. and --results", "nothing", Way.PLAIN),
         ("home", "--results", "only a direct run works", Way.LOCAL),
         ("home", "nested", "only a direct run works", Way.PLAIN),
-        ("home", "pool, on=", "only a direct run works", Way.LOCAL),
+        ("home", "pool, on=", "only a direct run works", Way.PLAIN),
         ("temporary", "usual", "only a direct run works", Way.LOCAL),
     ],
 )
