@@ -254,7 +254,7 @@ class ReceiptStore:
     @staticmethod
     def _connect(path: str) -> sqlite3.Connection:
         database = sqlite3.connect(
-            path, BUSY_S, isolation_level=None, check_same_thread=False
+            path, timeout=BUSY_S, isolation_level=None, check_same_thread=False
         )
         database.executescript(SETUP)
         return database
