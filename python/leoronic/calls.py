@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+import socket
 import sys
 import time
+from abc import ABC, abstractmethod
 from concurrent import futures
 from concurrent.futures.process import BrokenProcessPool
 from typing import TYPE_CHECKING, Callable, Iterable, NamedTuple, TextIO
@@ -14,15 +16,6 @@ from .messages import Need, Request, Result
 from .pickling.uses import Blob
 
 if TYPE_CHECKING:
-    import socket
-    from typing import Protocol
-
-    class Forking(Protocol):
-        """A template of pool/forks.py."""
-
-        def fork(self, link: socket.socket) -> int:
-            """Start a worker that talks over a socket, and return its pid."""
-
     BaseFuture = futures.Future[object]
 else:
     BaseFuture = futures.Future
@@ -37,6 +30,14 @@ class TaskDied(BrokenProcessPool):
 
 class NoFitNode(TaskDied, ImportError):
     """No node has the packages or the version of Python that a call needs."""
+
+
+class Forking(ABC):
+    """A template of pool/forks.py."""
+
+    @abstractmethod
+    def fork(self, link: socket.socket) -> int:
+        """Start a worker that talks over a socket, and return its pid."""
 
 
 class Captured(NamedTuple):

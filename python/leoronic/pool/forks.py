@@ -18,6 +18,7 @@ from multiprocessing import connection, reduction, util
 from typing import Callable, Mapping, Sequence
 
 from .. import classes, modules, restore
+from ..calls import Forking
 from ..messages import IN_CALL
 from ..pickling.reachable import Reachable
 from ..settings import Setting
@@ -64,7 +65,7 @@ class Forks:
             self.latest.close()
 
 
-class ScriptTemplate:
+class ScriptTemplate(Forking):
     """A process that forks workers. It ends when this object is dropped."""
 
     def __init__(

@@ -16,9 +16,8 @@ import copy
 import itertools
 import math
 import time
-from typing import TYPE_CHECKING
 
-from ..calls import Future
+from ..calls import Forking, Future
 from ..inputs.call_files import Workaround
 from ..messages import Batch
 from .link import Ending, NodeLink, small_blobs
@@ -27,9 +26,6 @@ from .pacing import Pacing
 from .task_folder import TaskRequest, program_files
 from .worker_links import WorkerLinks
 from .worker_record import WorkerRecord
-
-if TYPE_CHECKING:
-    from ..calls import Forking
 
 BATCH_S = 0.1  # short calls are sent together until they take this long
 BATCH_CALLS, BATCH_BYTES = 2000, 1 << 20

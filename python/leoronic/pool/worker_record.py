@@ -5,17 +5,14 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-from ..calls import Future
+from ..calls import Forking, Future
 from ..inputs.call_files import FileAtSubmit, Manners, Workaround, WorkspaceFiles
 from ..inputs.states import lies_in
 from ..messages import OUTSIDE, Hello, NewFile, Report, Seen, Sight, encode
 from ..pickling.uses import Blob
 from .file_checks import WorkerLooks
-
-if TYPE_CHECKING:
-    from ..calls import Forking
 
 UPDATE_BYTES = 16 << 20  # For more, a new worker is quicker: nodes share what they get.
 
