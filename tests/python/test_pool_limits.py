@@ -298,6 +298,21 @@ if __name__ == "__main__":
     assert "[])" not in compare(WITH_LIBRARY + text % statement)[0][1]
 
 
+def test_a_block_with_a_name_and_a_timeout_of_sockets_are_inherited(compare):
+    text = """
+import library, socket
+def look(): return library.everything(), socket.getdefaulttimeout()
+with library.tuning() as unused, Pool(1) as pool:
+    attempt(pool, library.everything)
+if __name__ == "__main__":
+    socket.setdefaulttimeout(77)
+    with Pool(1) as pool:
+        attempt(pool, look)
+"""
+    block, timeout = compare(WITH_LIBRARY + text)[0]
+    assert "tuned" in block and timeout.endswith("77.0)")
+
+
 def test_an_option_that_rules_out_forks_makes_such_a_call_raise(script):
     text = """
 import library

@@ -13,7 +13,7 @@ All of this happens only in workers that import the library. Add no names below:
 spelling that works teaches users to trust the next, and the initializer always works.
 
 A setter is not repeated behind the main guard, or in a loop, a `try` or a notebook. A
-`with` block that has `as` is taken for a file's. For numpy, pandas and scikit-learn,
+`with` block with a value is taken for a file's. For numpy, pandas and scikit-learn,
 rule 3 covers other calls only if a spawned process would run them.
 """
 
@@ -276,7 +276,9 @@ def _calls_in(history: PastSteps, is_spawning: bool) -> Iterator[Setting]:
 def _blocks_around(history: PastSteps) -> Iterator[tuple[LibraryPath, str]]:
     for step in filter(history.is_inside, history.steps):
         for item in getattr(step.node, "items", ()):
-            if isinstance(item.context_expr, ast.Call) and item.optional_vars is None:
+            name = getattr(item.optional_vars, "id", "")
+            gives_nothing = not name or step.scope.lookup(name) is None
+            if isinstance(item.context_expr, ast.Call) and gives_nothing:
                 place = _place_of(item.context_expr.func, step.scope)
                 if (
                     place is not None

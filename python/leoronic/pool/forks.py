@@ -14,7 +14,7 @@ import socket
 import sys
 import threading
 from contextlib import suppress
-from multiprocessing import connection, reduction, util
+from multiprocessing import reduction, util
 from typing import Callable, Mapping, Sequence
 
 from .. import classes, modules, restore
@@ -22,6 +22,8 @@ from ..calls import Forking
 from ..messages import IN_CALL
 from ..pickling.reachable import Reachable
 from ..settings import Setting
+
+PID_BYTES = 20
 
 
 class Forks:
@@ -77,7 +79,9 @@ class ScriptTemplate(Forking):
             classes.token_of(cls)
             values += vars(cls).values()
         self._values = {id(value): value for value in values}
-        self._orders, theirs = multiprocessing.Pipe()
+        self._orders, theirs = socket.socketpair()
+        for end in self._orders, theirs:
+            end.settimeout(None)  # The script may have set a default.
         with theirs:
             arguments = self._orders, theirs, prepare, serve
             context = multiprocessing.get_context("fork")
@@ -91,8 +95,8 @@ class ScriptTemplate(Forking):
 
     def fork(self, link: socket.socket) -> int:
         """Start a worker that talks over a socket, and return its pid."""
-        reduction.send_handle(self._orders, link.fileno(), 0)
-        return int(self._orders.recv())
+        reduction.sendfds(self._orders, [link.fileno()])
+        return int(self._orders.recv(PID_BYTES))
 
     def close(self) -> None:
         """End it, and wait for its workers."""
@@ -100,15 +104,15 @@ class ScriptTemplate(Forking):
         self._process.join()
 
 
-def _hang_up(orders: connection.Connection[int, int]) -> None:
+def _hang_up(orders: socket.socket) -> None:
     """Closing would not do, since later forks of the script have a copy."""
-    with socket.socket(fileno=os.dup(orders.fileno())) as end:
-        end.shutdown(socket.SHUT_RDWR)
+    with orders:
+        orders.shutdown(socket.SHUT_RDWR)
 
 
 def _keep_forking(
-    scripts_end: connection.Connection[int, int],
-    orders: connection.Connection[int, int],
+    scripts_end: socket.socket,
+    orders: socket.socket,
     prepare: Callable[[], None],
     serve: Callable[[int], object],
 ) -> None:
@@ -125,12 +129,12 @@ def _keep_forking(
     _leave_threads_of_openmp()
     with suppress(EOFError, OSError):
         while True:
-            descriptor = reduction.recv_handle(orders)
+            (descriptor,) = reduction.recvfds(orders, 1)
             context = multiprocessing.get_context("fork")
             worker = context.Process(target=work, args=[descriptor])
             worker.start()
             os.close(descriptor)
-            orders.send(worker.pid or 0)
+            orders.sendall(str(worker.pid).encode())
 
 
 def _leave_threads_of_openmp() -> None:
