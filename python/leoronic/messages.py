@@ -244,6 +244,7 @@ class Look(NamedTuple):
 
 
 EFFECT = Look(Use.EFFECT, Whose.NODE, "", "")
+SOCKET = EFFECT._replace(state="socket")  # It has one, and may have sent something.
 
 
 def look_for(need: Need, why: str) -> Look:

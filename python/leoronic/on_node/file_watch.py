@@ -10,7 +10,18 @@ from contextlib import suppress
 from typing import Sequence
 
 from ..inputs import states
-from ..messages import EFFECT, LENGTH, Look, Need, NewFile, Plan, Use, Whose, look_for
+from ..messages import (
+    EFFECT,
+    LENGTH,
+    SOCKET,
+    Look,
+    Need,
+    NewFile,
+    Plan,
+    Use,
+    Whose,
+    look_for,
+)
 from ..shared import control
 from . import own_reading
 from .activity import CallIdleness, NetworkUse
@@ -137,7 +148,9 @@ class FileWatch:
         """Return what is new. With results, that includes what calls have left."""
         self._read()
         looks, self._looks = self._looks, []
-        if self._network.has_sent() or self._has_effects:
+        if self._network.has_sent():
+            looks.append(SOCKET)
+        if self._has_effects:
             looks.append(EFFECT)
             self._has_effects = False
         if has_results:

@@ -117,7 +117,7 @@ class WorkerLooks:
     def __init__(self) -> None:
         self.looks: list[Look] = []
         self.is_incomplete = False  # It may have used copies that are not among them.
-        self.has_effects = False  # Its unfinished calls may have had some.
+        self.effects: set[Look] = set()  # that its unfinished calls may have had
         self.claimed: list[str] = []  # the empty directories that it has yet to deliver
         self.starts_anew = False  # Its files have gone home, and it has yet to be told.
         # The looks at what does not follow the script's machine, by use and path.
@@ -135,7 +135,7 @@ class WorkerLooks:
     def extend(self, looks: Sequence[Look]) -> list[Look]:
         """Add looks, and return those at copies."""
         self.claimed += (x.path for x in looks if x.use is Use.AMEND and not x.state)
-        self.has_effects |= any(look.use is Use.EFFECT for look in looks)
+        self.effects.update(look for look in looks if look.use is Use.EFFECT)
         self.is_incomplete |= any(x[:2] == (Use.UNKNOWN, Whose.COPY) for x in looks)
         lasting = [self.dated(look) for look in looks if look.use not in PASSING]
         self.looks += lasting

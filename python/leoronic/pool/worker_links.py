@@ -26,6 +26,7 @@ from ..messages import (
     LENGTH,
     LINK_LOST,
     ON_BORROWED,
+    SOCKET,
     Batch,
     BlobAt,
     Broken,
@@ -53,6 +54,7 @@ from .worker_record import BlobCopy, WorkerRecord
 LOOK_S = 0.2  # how often a worker without a connection is checked for being lost
 GRACE_S = 5.0  # a worker that has not noticed its closed connection by then is deleted
 FAILED_STARTS_MAX = 3
+USES_SERVER = "it uses your server at "  # as in the node's node/runs/questions.py
 LOCAL_ENTRY_POINT = (
     "import sys; sys.path.insert(0, sys.argv[1]); "
     "from leoronic.on_node.warm_worker import serve_locally; "
@@ -102,7 +104,7 @@ class WorkerLinks:
 
     def _discard(self, worker: WorkerRecord, why: str) -> None:
         """End a worker without its files, and run its unfinished calls again."""
-        self._remedies.repeat(worker.unfinished(), why, worker.basis.has_effects)
+        self._remedies.repeat(worker.unfinished(), why, bool(worker.basis.effects))
         worker.calls = {}
         worker.held = []
         worker.rehearsed = []
@@ -241,13 +243,15 @@ class WorkerLinks:
             return  # It has timed out or is discarded, and its calls are settled.
         if isinstance(message, Report):
             self._on_report(worker, message)
+            if not (worker.calls or worker.held):
+                worker.basis.effects.clear()
         elif isinstance(message, Ready):
             worker.rehearsed, worker.idle_at = [], time.monotonic()
             self._learn_setup(worker, message.setup_seconds)
             if worker.hello.node == self._link.status.home:
                 self._link.loaded = LoadedPrograms("", message.session, message.modules)
         elif isinstance(message, Outdated):
-            worker.basis.has_effects = False  # These calls have not begun.
+            worker.basis.effects.clear()  # These calls have not begun.
             self._discard(worker, "a worker's copy of the files was out of date")
         elif isinstance(message, Hello):
             self._on_hello(worker, channel, message)
@@ -290,7 +294,7 @@ class WorkerLinks:
         calls = list(worker.calls.values())
         first = (calls or worker.rehearsed)[0]
         if worker.seen.sight is Sight.FULL and first.submitted_at > worker.added_at:
-            worker.basis.has_effects = False  # These calls have not begun.
+            worker.basis.effects.clear()  # These calls have not begun.
             return self._discard(worker, "a package may have been installed since")
         worker.calls = {}
         worker.rehearsed = []
@@ -356,7 +360,6 @@ class WorkerLinks:
                 other.has_writing_peers |= other is not worker
         elif calls:
             self._deliver(worker, report, calls)
-        worker.basis.has_effects &= bool(worker.calls or worker.held)
 
     def _learn_setup(self, worker: WorkerRecord, seconds: float) -> None:
         """A cold machine's first start says little about the next."""
@@ -377,7 +380,7 @@ class WorkerLinks:
         try:
             # Whoever has made an empty directory may count on being the only one.
             async with self._link.claiming if claimed else asyncio.Lock():
-                if any(map(os.path.lexists, paths)) and not worker.basis.has_effects:
+                if any(map(os.path.lexists, paths)) and not worker.basis.effects:
                     return self._discard(worker, "another call has made its directory")
                 words = "pool_collect", worker.task, worker.hello.run
                 self._on_collected(worker, **json.loads(await self._link.ask(*words)))
@@ -404,7 +407,7 @@ class WorkerLinks:
     def _release(self, worker: WorkerRecord, notes: Sequence[str]) -> None:
         """Answer the calls whose files have been delivered."""
         held, worker.held = worker.held, []
-        worker.basis.has_effects = False
+        worker.basis.effects.clear()
         for note in notes:
             self._backlog.tell(note)
         for report, calls in held:
@@ -436,9 +439,8 @@ class WorkerLinks:
         why = self._remedies.on_void(
             worker.task, worker.unfinished() or worker.rehearsed
         )
-        if why:  # What a running call has done last is known only to the node.
-            has_connected = worker.calls and worker.task in self._link.status.connected
-            has_effects = worker.basis.has_effects or bool(has_connected)
+        if why:
+            has_effects = self._had_effects(worker, why)
             self._remedies.repeat(worker.unfinished(), why, has_effects)
             worker.calls, worker.held = {}, []
         self._settle_held(worker, ending)
@@ -465,6 +467,15 @@ class WorkerLinks:
             if self._failed_starts >= FAILED_STARTS_MAX or ending.state == "deleted":
                 text = f"no worker has started: {ending.description}"
                 backlog.fail(list(backlog.pending), TaskDied(text))
+
+    def _had_effects(self, worker: WorkerRecord, why: str) -> bool:
+        """Return whether the calls of a void run may have sent or changed something."""
+        effects = worker.basis.effects
+        if worker.task in self._link.status.connected:
+            # What a running call has done last is known only to the node.
+            return bool(effects or worker.calls)
+        # A node that has held a connection would have seen any earlier one.
+        return bool(effects - {SOCKET} if why.startswith(USES_SERVER) else effects)
 
     def _settle_held(self, worker: WorkerRecord, ending: Ending) -> None:
         held = [call for _, calls in worker.held for call in calls]
