@@ -6,15 +6,15 @@
    provided that a spawned process would repeat it and its arguments are still known.
 3. After any other setter, calls run in a fork of the script. So they do after any other
    call of an installed package that has no result and is not named like output, and
-   inside a `with` block of one. Matplotlib's rcParams are read instead.
+   inside one of its context managers. Matplotlib's rcParams are read instead.
 4. An installed module that is imported only to change another library is imported.
 
 All of this happens only in workers that import the library. Add no names below: each
 spelling that works teaches users to trust the next, and the initializer always works.
 
 A setter is not repeated behind the main guard, or in a loop, a `try` or a notebook. A
-`with` block with a value is taken for a file's. For numpy, pandas and scikit-learn,
-rule 3 covers other calls only if a spawned process would run them.
+block whose value can be closed is taken for a file's. For numpy, pandas and
+scikit-learn, rule 3 covers other calls only if a spawned process would run them.
 """
 
 from __future__ import annotations
@@ -50,6 +50,7 @@ OUTPUT = re.compile(
 )
 OF_RC_PARAMS = re.compile(r"matplotlib\.(use|rc\w*|(pyplot\.)?style\.\w+|pyplot\.\w+)")
 SEEDING = re.compile(r".*seed.*|set_(rng_)?state")  # Workers must not draw alike.
+MOCK = "unittest.mock.patch"
 MUTATORS = frozenset(
     "add append clear discard extend insert pop remove setdefault update".split()
 )
@@ -274,18 +275,16 @@ def _calls_in(history: PastSteps, is_spawning: bool) -> Iterator[Setting]:
 
 
 def _blocks_around(history: PastSteps) -> Iterator[tuple[LibraryPath, str]]:
-    for step in filter(history.is_inside, history.steps):
-        for item in getattr(step.node, "items", ()):
-            name = getattr(item.optional_vars, "id", "")
-            gives_nothing = not name or step.scope.lookup(name) is None
-            if isinstance(item.context_expr, ast.Call) and gives_nothing:
-                place = _place_of(item.context_expr.func, step.scope)
-                if (
-                    place is not None
-                    and _is_repeatable(place)
-                    and _may_hide_state(place)
-                ):
-                    yield place, ""
+    """Yield the libraries' context managers that are open, except those of files."""
+    for manager, scope, values in history.open_managers():
+        call = statements.aliases_in(scope).get(getattr(manager, "id", ""), manager)
+        place = _place_of(getattr(call, "func", call), scope)
+        if place is None or not _is_repeatable(place):
+            continue
+        is_file = any(hasattr(type(value), "close") for value in values)
+        is_mock = settings.label(*place).startswith(MOCK)
+        if is_mock or (_may_hide_state(place) and not is_file):
+            yield place, ""
 
 
 def _may_hide_state(place: LibraryPath) -> bool:
@@ -327,6 +326,8 @@ def _arguments_of(step: Step) -> settings.Arguments | None:
 
 def _affected_by(function: LibraryPath) -> list[str]:
     """Return a function's package, and those that it sets, as seaborn does."""
+    if settings.label(*function).startswith(MOCK):
+        return ["sys"]  # It may have changed any, and every worker has this one.
     packages = {modules.top_level(function.module)}
     todo = [function.get()]
     for one in todo:

@@ -99,6 +99,14 @@ class Step(NamedTuple):
     is_certain: bool  # it has run, at this place in the order
 
 
+class OpenManager(NamedTuple):
+    """A context manager whose block is running."""
+
+    node: ast.expr  # that has given it
+    scope: CodeScope
+    values: list[object]  # it, and what it has given, as far as they are known
+
+
 def member_of(owner: object, name: str) -> object:
     """Return an attribute that is stored in an object itself, or UNKNOWN."""
     try:
@@ -282,6 +290,7 @@ class PastSteps:
         self.scopes = own_scopes()
         self._visits: Counter[tuple[CodeScope, str]] = Counter()
         self._lines: dict[CodeScope, int] = {}  # where the running scopes are
+        self._frames: dict[CodeScope, types.FrameType] = {}
         frames = sys._current_frames()
         for thread in threading.main_thread().ident, threading.get_ident():
             frame = frames.get(thread or 0)
@@ -289,6 +298,7 @@ class PastSteps:
                 scope = self._scope_of(frame.f_globals, frame.f_code)
                 if scope is not None and modules.is_unedited(scope.module):
                     self._lines.setdefault(scope, frame.f_lineno or sys.maxsize)
+                    self._frames.setdefault(scope, frame)
                 frame = frame.f_back
         frames.clear()  # It holds this frame, and so the variables of all callers.
         for name in self.scopes:
@@ -297,10 +307,33 @@ class PastSteps:
             if all(scope != visited for visited, _ in self._visits):
                 self._enter(scope, "", is_certain=False)
 
-    def is_inside(self, step: Step) -> bool:
+    def open_managers(self) -> Iterator[OpenManager]:
+        """Yield the context managers that the running code may have entered."""
+        for node, scope, _, _ in self.steps:
+            items = getattr(node, "items", ())
+            entered = [(item.context_expr, item.optional_vars) for item in items]
+            entered = entered if items and self._is_inside(node, scope) else []
+            for part in parts_of(node):
+                if isinstance(part, ast.Call) and part.args:
+                    if getattr(part.func, "attr", "") == "enter_context":
+                        entered += zip(part.args, [*targets_of(node), None])
+            for pair in entered:
+                values = [self._value_of(each, scope) for each in pair if each]
+                yield OpenManager(pair[0], scope, values)
+        for scope, frame in self._frames.items():
+            yield from _decorating(scope, frame)
+
+    def _is_inside(self, node: ast.stmt, scope: CodeScope) -> bool:
         """Return whether a statement is still running."""
-        lines = (getattr(part, "lineno", 0) for part in ast.walk(step.node))
-        return step.scope in self._lines and self._lines[step.scope] <= max(lines)
+        lines = (getattr(part, "lineno", 0) for part in ast.walk(node))
+        return scope in self._lines and self._lines[scope] <= max(lines)
+
+    def _value_of(self, node: ast.expr, scope: CodeScope) -> object:
+        """Return what a variable holds now, even a running function's; or UNKNOWN."""
+        value = scope.objects_along(node)[-1]
+        if isinstance(node, ast.Name) and scope in self._frames:
+            return self._frames[scope].f_locals.get(node.id, value)
+        return value
 
     def _scope_of(
         self, names: dict[str, object], code: types.CodeType
@@ -369,6 +402,18 @@ class PastSteps:
             self._walk(_blocks_of(node), doubtful, sys.maxsize)
         else:
             self._walk(_blocks_of(node), doubtful, last_line)
+
+
+def _decorating(scope: CodeScope, frame: types.FrameType) -> Iterator[OpenManager]:
+    """Yield the decorators of a running function that are context managers."""
+    top = scope._replace(function=None)
+    for node in reversed(getattr(scope.function, "decorator_list", ())):
+        frame = frame.f_back or frame  # That is its wrapper, if each has made one.
+        owner = frame.f_locals.get("self")
+        maker = top.objects_along(getattr(node, "func", node))[-1]
+        kinds = type(owner), maker if issubclass(type(maker), type) else object
+        if any(hasattr(kind, "__enter__") for kind in kinds):
+            yield OpenManager(node, top, [owner])
 
 
 def _outcome(test: ast.expr, scope: CodeScope) -> bool | None:

@@ -41,3 +41,29 @@ def test_a_script_gives_the_result_of_forked_processes(way, name):
     assert found["leoronic"].decode() == found["processes"].decode(), err.decode()
     if is_drained and case.moves is not None:
         assert (b"calls now run" in err) == case.moves, err.decode()
+
+
+SENDS_FIRST = """
+import socket, threading
+def work(port):
+    socket.create_connection((sys.argv[2], port)).recv(9)
+    return socket.create_connection(("127.0.0.1", port)).recv(9)
+def serve():
+    while True:
+        link = server.accept()[0]
+        print("asked", flush=True)
+        link.send(b"hello")
+server = socket.create_server(("", 0))
+threading.Thread(target=serve, daemon=True).start()
+show(work, [server.getsockname()[1]])
+"""
+
+
+@pytest.mark.parametrize("way", [in_ci("drained")], indirect=True)
+def test_a_call_that_has_used_a_server_raises_rather_than_use_it_again(way):
+    caller, _ = way
+    folder = caller.folder("sends first")
+    differential.lay_out(folder, differential.Case(SENDS_FIRST))
+    line = f"{PYTHON_OF_VENV} script.py leoronic {caller.address}"
+    asked, outcome = caller.check(line, folder).splitlines()
+    assert asked == "asked" and "TaskDied" in outcome and "retries=1" in outcome

@@ -68,6 +68,68 @@ def third(x):
 with workdps(40):
     show(third)
 """, moves=True),
+    "block that gives a value": Case("""
+import gmpy2
+def third(x):
+    return str(gmpy2.mpfr(x) / 3)
+def main():
+    with gmpy2.context(precision=200) as context:
+        show(third)
+main()
+""", moves=True),
+    "block of an earlier object": Case("""
+from mpmath import mpf, workdps
+def third(x):
+    return str(mpf(x) / 3)
+precise = workdps(40)
+with precise:
+    show(third)
+""", moves=True),
+    "block of a stack": Case("""
+import contextlib, mpmath
+def third(x):
+    return str(mpmath.mpf(x) / 3)
+with contextlib.ExitStack() as stack:
+    stack.enter_context(mpmath.workdps(40))
+    show(third)
+""", moves=True),
+    "block of a mock": Case("""
+import random
+from unittest import mock
+def draw(_):
+    return random.randint(0, 1 << 30)
+with mock.patch("random.randint", return_value=4) as fake:
+    show(draw)
+""", moves=True),
+    "decorator of a library": Case("""
+from mpmath import mpf, workdps
+def third(x):
+    return str(mpf(x) / 3)
+@workdps(40)
+def main():
+    show(third)
+main()
+""", moves=True),
+    "command of click": Case("""
+import click
+def styled(x):
+    return click.style(str(x), bold=True)
+@click.command()
+@click.argument("pool")
+def main(pool):
+    show(styled)
+main()
+"""),
+    "block of a file": Case("""
+import PIL.Image
+def mode(x):
+    return PIL.Image.new("L", (x, x)).mode
+def main():
+    PIL.Image.new("L", (1, 1)).save("dot.png")
+    with PIL.Image.open("dot.png") as image:
+        show(mode)
+main()
+"""),
     "seed of numpy": Case("""
 import numpy
 def draw(_):
@@ -298,7 +360,11 @@ show(read)
     "server on localhost": Case("""
 import socket, threading
 def ask(port):
-    return socket.create_connection(("127.0.0.1", port)).recv(9)
+    socket.getaddrinfo("localhost", port, flags=socket.AI_ADDRCONFIG)
+    with socket.socket() as link:
+        time.sleep(0.5)  # Its worker reports on it before it connects.
+        link.connect(("127.0.0.1", port))
+        return link.recv(9)
 def serve():
     while True:
         server.accept()[0].send(b"hello")
@@ -313,7 +379,7 @@ show(work)
 """, "for n in 0 1 2 3; do echo $n >$n; done"),
 }  # fmt: skip
 CASES = {**STATE, **FILES}
-LIBRARIES = "matplotlib", "mpmath"
+LIBRARIES = "click", "gmpy2", "matplotlib", "mpmath"
 
 
 def lay_out(folder, case):
