@@ -5,7 +5,7 @@ A delivery is repeated by clearing its error. Its home then treats it like a new
 
 from __future__ import annotations
 
-from typing import Iterable
+from typing import Iterable, Sequence
 
 from cluster.disk_waits import PATIENCE_S
 from commands.following import lookup
@@ -90,13 +90,19 @@ async def deliver_again(call: Call, keys: Iterable[str]) -> list[Record]:
             core.queue.set_undelivered(key, "")
             core.turn_by(core.now)
         await call.checkpoint()
-    for number, key in enumerate(tried):
+    await await_deliveries(call, tried)
+    return await lookup.load(call, tried)
+
+
+async def await_deliveries(call: Call, keys: Sequence[str]) -> None:
+    """Wait while results of some tasks are on their way to this machine or a ghost."""
+    core = call.core
+    for number, key in enumerate(keys):
         while (
             core.deliveries.is_coming(key) and not core.queue.records[key].undelivered
         ):
-            call.progress(f"delivering the results of {counted(len(tried) - number)}")
+            call.progress(f"delivering the results of {counted(len(keys) - number)}")
             await call.wait_for_change(core.now + LOOK_S)
-    return await lookup.load(call, tried)
 
 
 async def prepare_to_continue(

@@ -100,6 +100,18 @@ def test_an_interrupted_map_that_replaced_its_files_is_attached_to_once(
     assert caller.check(line + show).split() == ["ran", "x", "x"]
 
 
+@in_ways(Way.FULL)
+def test_an_interrupted_map_is_attached_to_while_its_results_arrive(caller):
+    gate = Gate(caller)
+    work = "bash convert.sh {}; mkdir -p many; seq -f many/%g 4000 | xargs touch"
+    line = f"leoronic_map '{gate.line}; {work}' -- a.bin"
+    caller.check(SETUP)
+    interrupt(caller, line, gate)
+    let_end(caller, gate)
+    assert caller.check(line + "; cat a.bin; ls many | wc -l").split() == ["x", "4000"]
+    assert gate.starts == 1
+
+
 @in_ways(Way.LOCAL)
 @pytest.mark.parametrize("is_awaited", [False, True])
 def test_a_restart_does_not_collect_a_job_but_a_wait_does(caller, is_awaited):
