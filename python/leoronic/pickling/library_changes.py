@@ -50,7 +50,7 @@ OUTPUT = re.compile(
 )
 OF_RC_PARAMS = re.compile(r"matplotlib\.(use|rc\w*|(pyplot\.)?style\.\w+|pyplot\.\w+)")
 SEEDING = re.compile(r".*seed.*|set_(rng_)?state")  # Workers must not draw alike.
-MOCK = "unittest.mock.patch"
+MOCK = "unittest.mock."
 MUTATORS = frozenset(
     "add append clear discard extend insert pop remove setdefault update".split()
 )
@@ -278,13 +278,18 @@ def _blocks_around(history: PastSteps) -> Iterator[tuple[LibraryPath, str]]:
     """Yield the libraries' context managers that are open, except those of files."""
     for manager, scope, values in history.open_managers():
         call = statements.aliases_in(scope).get(getattr(manager, "id", ""), manager)
-        place = _place_of(getattr(call, "func", call), scope)
+        place = _place_of(getattr(call, "func", call), scope) or _class_of(values[0])
         if place is None or not _is_repeatable(place):
             continue
         is_file = any(hasattr(type(value), "close") for value in values)
         is_mock = settings.label(*place).startswith(MOCK)
         if is_mock or (_may_hide_state(place) and not is_file):
             yield place, ""
+
+
+def _class_of(value: object) -> LibraryPath | None:
+    module, name = str(type(value).__module__), type(value).__name__
+    return LibraryPath(module, (name,)) if _is_library(module) else None
 
 
 def _may_hide_state(place: LibraryPath) -> bool:

@@ -23,6 +23,7 @@ from .bytecode import Import
 
 UNKNOWN = object()
 FUNCTIONS = ast.FunctionDef, ast.AsyncFunctionDef
+YIELDS = ast.Yield, ast.YieldFrom
 BLOCKS = "body", "handlers", "cases", "orelse", "finalbody"
 PURE = (
     bool,
@@ -310,30 +311,46 @@ class PastSteps:
     def open_managers(self) -> Iterator[OpenManager]:
         """Yield the context managers that the running code may have entered."""
         for node, scope, _, _ in self.steps:
-            items = getattr(node, "items", ())
-            entered = [(item.context_expr, item.optional_vars) for item in items]
-            entered = entered if items and self._is_inside(node, scope) else []
-            for part in parts_of(node):
-                if isinstance(part, ast.Call) and part.args:
-                    if getattr(part.func, "attr", "") == "enter_context":
-                        entered += zip(part.args, [*targets_of(node), None])
-            for pair in entered:
-                values = [self._value_of(each, scope) for each in pair if each]
-                yield OpenManager(pair[0], scope, values)
+            for manager, *targets in self._entered_by(node, scope):
+                values = [self._value_of(e, scope) for e in (manager, *targets) if e]
+                yield OpenManager(manager, scope, values)
         for scope, frame in self._frames.items():
             yield from _decorating(scope, frame)
 
-    def _is_inside(self, node: ast.stmt, scope: CodeScope) -> bool:
-        """Return whether a statement is still running."""
-        lines = (getattr(part, "lineno", 0) for part in ast.walk(node))
-        return scope in self._lines and self._lines[scope] <= max(lines)
+    def _entered_by(
+        self, node: ast.stmt, scope: CodeScope
+    ) -> Iterator[tuple[ast.expr, ast.expr | None]]:
+        """Yield each manager that a statement may have left open, and its variable."""
+        for item in getattr(node, "items", ()):
+            if self._may_be_open(item, node, scope):
+                yield item.context_expr, item.optional_vars
+        for part in parts_of(node):
+            if isinstance(part, ast.Call) and isinstance(part.func, ast.Attribute):
+                managers = {"enter_context": part.args, "__enter__": [part.func.value]}
+                entered = managers.get(part.func.attr, ())
+                yield from zip(entered, [*targets_of(node), None])
+
+    def _may_be_open(
+        self, item: ast.withitem, node: ast.stmt, scope: CodeScope
+    ) -> bool:
+        """Return whether the block of a `with` is running, or may be suspended."""
+        parts = list(ast.walk(node))
+        last_line = max(getattr(part, "lineno", 0) for part in parts)
+        if self._lines.get(scope, sys.maxsize) <= last_line:
+            return True
+        # A plain generator that names the value is taken to be reading a file.
+        is_plain = not getattr(scope.function, "decorator_list", ())
+        yields = any(isinstance(part, YIELDS) for part in parts)
+        return yields and not (is_plain and item.optional_vars)
 
     def _value_of(self, node: ast.expr, scope: CodeScope) -> object:
         """Return what a variable holds now, even a running function's; or UNKNOWN."""
-        value = scope.objects_along(node)[-1]
-        if isinstance(node, ast.Name) and scope in self._frames:
-            return self._frames[scope].f_locals.get(node.id, value)
-        return value
+        if isinstance(node, ast.Attribute):
+            return member_of(self._value_of(node.value, scope), node.attr)
+        if not isinstance(node, ast.Name):
+            return UNKNOWN
+        running = self._frames[scope].f_locals if scope in self._frames else {}
+        return running.get(node.id, scope.lookup(node.id))
 
     def _scope_of(
         self, names: dict[str, object], code: types.CodeType

@@ -101,6 +101,63 @@ def draw(_):
 with mock.patch("random.randint", return_value=4) as fake:
     show(draw)
 """, moves=True),
+    "block in the script's own manager": Case("""
+import contextlib, mpmath
+def third(x):
+    return str(mpmath.mpf(x) / 3)
+@contextlib.contextmanager
+def precise():
+    with mpmath.workdps(40):
+        yield
+with precise():
+    show(third)
+""", moves=True),
+    "block of an attribute": Case("""
+import mpmath
+def third(x):
+    return str(mpmath.mpf(x) / 3)
+class Study:
+    def __init__(self, precision):
+        self.precision = precision
+    def run(self):
+        with self.precision:
+            show(third)
+Study(mpmath.workdps(40)).run()
+""", moves=True),
+    "block that is entered by hand": Case("""
+import mpmath
+def third(x):
+    return str(mpmath.mpf(x) / 3)
+precise = mpmath.workdps(40)
+precise.__enter__()
+show(third)
+""", moves=True),
+    "block of an imported patch": Case("""
+import math
+from unittest.mock import patch
+def turn(x):
+    return math.pi * x
+with patch.object(math, "pi", 3):
+    show(turn)
+""", moves=True),
+    "block of a generator's file": Case("""
+import PIL.Image
+def mode(x):
+    return PIL.Image.new("L", (x, x)).mode
+def sizes():
+    with PIL.Image.open("dot.png") as image:
+        yield from image.size
+PIL.Image.new("L", (1, 1)).save("dot.png")
+show(mode, sizes())
+"""),
+    "block that has ended": Case("""
+import mpmath
+def third(x):
+    return str(mpmath.mpf(x) / 3)
+with mpmath.workdps(40) as nothing:
+    print(third(1))
+show(third)
+"""),
     "decorator of a library": Case("""
 from mpmath import mpf, workdps
 def third(x):
