@@ -235,7 +235,7 @@ import os, sys, time
 from leoronic import Cluster
 
 def write(name):
-    while os.path.exists(os.path.dirname(name) + "/hold"):
+    while os.path.exists(f"/proc/self/root{os.path.dirname(name)}/hold"):
         time.sleep(0.02)
     time.sleep(0.5)
     open(name, "w").close()

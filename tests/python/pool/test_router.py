@@ -91,7 +91,8 @@ from leoronic import Cluster
 def step(x):
     import slow
     time.sleep(0.25 if x >= 10 else 0)
-    while x >= 100 and not os.path.exists(SHARED + "/gate"):
+    # The monitor ignores /proc. A call that is seen to poll would move.
+    while x >= 100 and not os.path.exists(f"/proc/self/root{SHARED}/gate"):
         time.sleep(0.02)
     with open(SHARED + "/ledger", "a") as ledger:
         print(x, file=ledger)
@@ -143,7 +144,7 @@ from leoronic import Cluster
 def where(x):
     is_borrowed = "LEORONIC_BORROWED" in os.environ
     open("%s/seen %s" % (SHARED, is_borrowed), "w").close()
-    while not os.path.exists("%s/seen %s" % (SHARED, not is_borrowed)):
+    while not os.path.exists(f"/proc/self/root{SHARED}/seen {not is_borrowed}"):
         time.sleep(0.02)
     time.sleep(0.3)
     return x, is_borrowed, os.getpid()

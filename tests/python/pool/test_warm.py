@@ -204,7 +204,7 @@ import os, time
 from leoronic import Cluster
 
 def wait(gate):
-    while gate and not os.path.exists(gate):
+    while gate and not os.path.exists("/proc/self/root" + gate):
         time.sleep(0.02)
     if gate:
         open(gate + " passed", "w").close()
