@@ -229,13 +229,13 @@ if __name__ == "__main__":
 
 
 @pytest.mark.slow
-def test_only_the_calls_of_a_named_pool_outlive_their_script(three, tmp_path):
+def test_only_the_calls_of_a_named_pool_outlive_their_script(three, tmp_path, gates):
     text = """
 import os, sys, time
 from leoronic import Cluster
 
 def write(name):
-    while os.path.exists(f"/proc/self/root{os.path.dirname(name)}/hold"):
+    while os.path.exists("/proc/self/root{HOLD}"):
         time.sleep(0.02)
     time.sleep(0.5)
     open(name, "w").close()
@@ -251,12 +251,12 @@ if __name__ == "__main__":
                 time.sleep(0.01)
             raise KeyboardInterrupt
 """
-    node, file = three.nodes[0], tmp_path / "made"
+    node, file, hold = three.nodes[0], tmp_path / "made", gates / "hold"
+    text = text.replace("{HOLD}", str(hold))
     run(node, tmp_path, text, WHAT="leave", FILE=str(file))
     assert file.exists()  # An unnamed pool waits at exit, like a process pool.
     file.unlink()
     named = text.replace("*sys.argv[1:]", '"named"')
-    hold = tmp_path / "hold"
     hold.touch()
     run(node, tmp_path, named, WHAT="leave", FILE=str(file))
     hold.unlink()

@@ -81,7 +81,7 @@ with Cluster(retries=2) as pool:
 
 @pytest.mark.slow
 def test_a_named_pool_pays_a_slow_import_once_and_outlives_its_script(
-    two, folder, tmp_path
+    two, folder, tmp_path, gates
 ):
     (folder / "slow.py").write_text("import time\ntime.sleep(1.5)\n")
     text = """
@@ -92,7 +92,7 @@ def step(x):
     import slow
     time.sleep(0.25 if x >= 10 else 0)
     # The monitor ignores /proc. A call that is seen to poll would move.
-    while x >= 100 and not os.path.exists(f"/proc/self/root{SHARED}/gate"):
+    while x >= 100 and not os.path.exists(f"/proc/self/root{GATES}/gate"):
         time.sleep(0.02)
     with open(SHARED + "/ledger", "a") as ledger:
         print(x, file=ledger)
@@ -105,7 +105,7 @@ with Cluster("heavy", on=NODE) as pool:
     print(len(list(pool.map(step, range(100, 104)))))
 """
     node, ledger = two.nodes[0], tmp_path / "ledger"
-    names = {"SHARED": str(tmp_path), "NODE": node.address}
+    names = {"SHARED": str(tmp_path), "GATES": str(gates), "NODE": node.address}
 
     def late():
         return sorted(x for x in map(int, ledger.read_text().split()) if x >= 100)
@@ -128,7 +128,7 @@ with Cluster("heavy", on=NODE) as pool:
         script.kill()
         script.communicate()
     until("the worker has ended", lambda: not has_worker())
-    (tmp_path / "gate").touch()
+    (gates / "gate").touch()
     until("the standby has run the open calls", lambda: late() == [100, 101, 102, 103])
     assert run(node, folder, text, **names).split()[1] == "4"
     assert late() == [100, 101, 102, 103]
@@ -136,15 +136,17 @@ with Cluster("heavy", on=NODE) as pool:
 
 
 @pytest.mark.slow
-def test_own_nodes_have_workers_while_a_borrowed_one_gets_tasks(two, folder, tmp_path):
+def test_own_nodes_have_workers_while_a_borrowed_one_gets_tasks(
+    two, folder, tmp_path, gates
+):
     text = """
 import os, time
 from leoronic import Cluster
 
 def where(x):
     is_borrowed = "LEORONIC_BORROWED" in os.environ
-    open("%s/seen %s" % (SHARED, is_borrowed), "w").close()
-    while not os.path.exists(f"/proc/self/root{SHARED}/seen {not is_borrowed}"):
+    open(f"/proc/self/root{GATES}/seen {is_borrowed}", "w").close()
+    while not os.path.exists(f"/proc/self/root{GATES}/seen {not is_borrowed}"):
         time.sleep(0.02)
     time.sleep(0.3)
     return x, is_borrowed, os.getpid()
@@ -167,7 +169,7 @@ print(Cluster(on="borrowed").submit(where, 5).result()[:2])
                 "the pilot has joined",
                 lambda: "borrowed" in node.call("leoronic_nodes"),
             )
-            out = run(node, folder, text, SHARED=str(tmp_path))
+            out = run(node, folder, text, GATES=str(gates))
         finally:
             pilot.send_signal(signal.SIGTERM)
     assert out.splitlines() == ["True", "True", "(5, True)"]

@@ -198,7 +198,7 @@ with Cluster() as pool:
 
 
 @pytest.mark.slow
-def test_a_slow_call_of_a_named_pool_outlives_its_script(node, tmp_path):
+def test_a_slow_call_of_a_named_pool_outlives_its_script(node, tmp_path, gates):
     text = """
 import os, time
 from leoronic import Cluster
@@ -213,7 +213,7 @@ pool = Cluster("insured")
 pool.submit(wait, "").result()  # After a quick call, the next goes to a warm worker.
 pool.submit(wait, GATE).result()
 """
-    gate, folder = tmp_path / "gate", tmp_path / "script"
+    gate, folder = gates / "gate", tmp_path / "script"
     folder.mkdir()
     script = begin(node, folder, text, GATE=str(gate))
 
@@ -225,4 +225,4 @@ pool.submit(wait, GATE).result()
     script.communicate()
     until("the standby has taken over", lambda: node.state(names()[1]) == "running")
     gate.touch()
-    until("the call has finished", (tmp_path / "gate passed").exists)
+    until("the call has finished", (gates / "gate passed").exists)
