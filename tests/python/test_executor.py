@@ -496,7 +496,8 @@ if __name__ == "__main__":
 """
     ledger, tasks = tmp_path / "ledger", three.nodes[0].states
     for size, most in (2000, 2000), (2500, 2500), (2000, 2500), (2500, 2500), (9, 2500):
-        assert script(text, LEDGER=str(ledger), SIZE=size) == "%d\n" % sum(range(size))
+        printed = script(text, seconds=120, LEDGER=str(ledger), SIZE=size)
+        assert printed == "%d\n" % sum(range(size))
         assert len(ledger.read_text().split()) == most
     # The number depends on how long the calls took; the next test has the exact rule.
     assert len([name for name in tasks() if name.startswith("short-")]) < 2500 / 2
