@@ -6,6 +6,7 @@ that it runs after, oldest first. Nothing here touches a disk.
 
 from __future__ import annotations
 
+from itertools import takewhile
 from typing import Iterable, Mapping, Sequence
 
 from node.contents import confinement
@@ -155,7 +156,8 @@ class Layout:
         else:
             above = {parent for path in wanted for parent in parents(path)}
             paths = wanted.union(above, superseded, names.parents)
-        conflicts = self._apply(results.writes_at(paths - newer), wanted, names)
+        conflicts = {p for p in newer if self._lacks_appends(results.writes[p])}
+        conflicts |= self._apply(results.writes_at(paths - newer), wanted, names)
         self._confine(results.confined)
         self.conflicts = sorted(conflicts)
 
@@ -224,6 +226,19 @@ class Layout:
         return all(
             versions.isdisjoint((each.version, unsalted(each.base))) for each in results
         )
+
+    def _lacks_appends(self, writes: Sequence[EarlierWrite]) -> bool:
+        """Return whether an input may have been read before all appends had arrived.
+
+        Such a file is later than every result, and equal to none, just like an edit.
+        """
+        latest = (write.item.entry for write in reversed(writes))
+        appends = list(takewhile(lambda e: e.writing is Writing.APPEND, latest))
+        if len(appends) < 2:
+            return False
+        added = sum(entry.size - entry.added_from for entry in appends)
+        size = min(entry.added_from for entry in appends) + added
+        return self.items[appends[0].path].entry.size < size
 
     def _put(self, item: Item) -> None:
         entry, manifest = item

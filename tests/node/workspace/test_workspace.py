@@ -11,7 +11,7 @@ import pytest
 from leoronic.shared import file_status
 from node.contents.filesystem import OVERFLOW_PREFIX
 from node.contents.hashing import digest_of
-from node.contents.manifest import LARGE_BYTES, LARGE_FILES_MAX, Kind
+from node.contents.manifest import LARGE_BYTES, LARGE_FILES_MAX, Kind, Writing
 from node.errors import InputError
 from node.workspace import snapshot as snapshots
 from node.workspace import workspace as workspaces
@@ -282,6 +282,24 @@ def test_an_input_that_the_user_edited_after_the_result_wins(machine, home):
     workspace = machine.workspace()
     workspace.build(layout, bool)
     assert tree(workspace.path) == {"a": "edited", "b": "2"}
+
+
+@pytest.mark.parametrize(
+    "delivered, conflicts",
+    [("", ["log"]), ("13", ["log"]), ("3", ["log"]), ("213", []), ("213edit", [])],
+)
+def test_an_input_with_only_some_appends_is_no_edit(
+    machine, home, delivered, conflicts
+):
+    write(home, log="old")
+    runs = [machine.run(machine.add("log"), f"printf {n} >>log") for n in "123"]
+    for entries in (run.manifest.entries for run in runs):
+        entries["log"] = entries["log"]._replace(writing=Writing.APPEND, added_from=3)
+    write(home, log="old" + delivered)
+    layout = machine.layout(machine.add("log").layers)
+    results = ResultIndex([EarlierResult(run.manifest, 0) for run in runs])
+    layout.add_results(results, [], added_ns=2**62)
+    assert layout.conflicts == conflicts
 
 
 def test_a_change_that_leaves_the_status_alone_is_stored(machine):
