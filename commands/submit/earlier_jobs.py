@@ -13,6 +13,7 @@ from commands.inputs.recipe import recipe_of
 from commands.port.call import Call
 from commands.submit.preparing import PreparedCall, fill, template_of
 from commands.submit.values import Values
+from commands.tasks.redelivery import await_deliveries
 from records.compat import NamedTuple
 from records.digests import unsalted
 from records.record import UNFINISHED, Label, Record, State
@@ -114,6 +115,25 @@ async def match_rows(
             matches[row] = min(index for index in found if index is not None)
         await call.checkpoint()
     return matches
+
+
+async def await_ended_jobs(
+    call: Call, prepared: PreparedCall, earlier: EarlierTasks
+) -> bool:
+    """Wait for the results of a map's rows in ended jobs; return whether any were due.
+
+    Only their delivery shows whether such a job has replaced its own inputs. If one is
+    lost, its task runs again, and the job has not ended after all.
+    """
+    keys, away = earlier.tasks.keys, call.core.deliveries.away
+    arriving = [
+        index
+        for index, label in enumerate(earlier.labels)
+        if label in earlier.ended_jobs and keys[index] in away
+    ]
+    matches = await match_rows(call, prepared, earlier.tasks, arriving)
+    await await_deliveries(call, [keys[index] for index in matches.values()])
+    return bool(matches)
 
 
 async def without_other_cuts(

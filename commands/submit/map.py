@@ -80,6 +80,8 @@ async def map_(call: Call) -> int:
     prefix = building.name_prefix(sweep.command, home)
     earlier = await _earlier_tasks(call, options, prefix, home)
     prepared = (await prepare(call, options, sweep)).with_rows(sweep.rows)
+    if await earlier_jobs.await_ended_jobs(call, prepared, earlier):
+        earlier = await _earlier_tasks(call, options, prefix, home)
     prepared, continuation = await _continue(call, options, prepared, earlier)
     built = await _build(call, options, prepared, continuation)
     try:

@@ -21,7 +21,6 @@ from commands.submit.asking_receipts import Judgement, judge
 from commands.submit.building import BuiltTasks
 from commands.submit.earlier_jobs import EarlierTasks, match_rows
 from commands.submit.preparing import PreparedCall
-from commands.tasks.redelivery import await_deliveries
 from node.receipts.skipping import OPTIONS, REFUSED, REPLACING, RUNS, RowVerdict
 from records.compat import NamedTuple
 from records.digests import unsalted
@@ -67,7 +66,6 @@ async def continue_from(
 ) -> Continuation:
     """Decide about each row of a map."""
     rows = _ContinuedRows(call, earlier, prepared, how)
-    await rows.await_ended_jobs()
     await rows.ask()
     if how.resumes and _earlier_steps(call, prepared):
         await rows.after_steps()
@@ -99,17 +97,6 @@ class _ContinuedRows:
         self._matches: dict[int, int] = {}  # by row: a task that no receipt names
         self._pending: dict[str, str] = {}  # see `judge`
         self._judgement = Judgement([], 0, ())
-
-    async def await_ended_jobs(self) -> None:
-        """Only a delivery shows whether such a job has replaced its own inputs."""
-        call, earlier, keys = self._call, self._earlier, self._tasks.keys
-        arriving = [
-            index
-            for index, label in enumerate(earlier.labels)
-            if label in earlier.ended_jobs and keys[index] in call.core.deliveries.away
-        ]
-        matches = await match_rows(call, self._prepared, self._tasks, arriving)
-        await await_deliveries(call, [keys[index] for index in matches.values()])
 
     async def ask(self) -> None:
         """Get the findings. The tasks that have succeeded are not even unpacked."""

@@ -1,5 +1,7 @@
 """Continuing a map converts no file twice. Each script here runs in a new shell."""
 
+import os
+import signal
 import subprocess
 
 import pytest
@@ -110,6 +112,25 @@ def test_an_interrupted_map_is_attached_to_while_its_results_arrive(caller):
     let_end(caller, gate)
     assert caller.check(line + "; cat a.bin; ls many | wc -l").split() == ["x", "4000"]
     assert gate.starts == 1
+
+
+@in_ways(Way.FULL)
+def test_an_interrupted_map_is_attached_to_if_its_result_is_lost(caller):
+    gate = Gate(caller)
+    work = "bash convert.sh {}; head -c 200M /dev/urandom >large"
+    line = f"leoronic_map '{gate.line}; {work}' -- a.bin"
+    caller.check(SETUP)
+    interrupt(caller, line, gate)
+    let_end(caller, gate)
+    os.kill(caller.worker.pid, signal.SIGSTOP)
+    try:
+        caller.allow_home()
+        code, out, err = caller.sh(line + " && cat a.bin")
+        assert (code, out, len(caller.node.states())) == (0, "x\n", 1), err
+    finally:
+        os.kill(caller.worker.pid, signal.SIGCONT)
+        caller.worker.stop()
+        caller.start_worker()
 
 
 @in_ways(Way.LOCAL)
