@@ -276,6 +276,9 @@ def _calls_in(history: PastSteps, is_spawning: bool) -> Iterator[Setting]:
 
 def _blocks_around(history: PastSteps) -> Iterator[tuple[LibraryPath, str]]:
     """Yield the libraries' context managers that are open, except those of files."""
+    patches = statements.member_of(sys.modules.get("unittest.mock"), "_patch")
+    if getattr(patches, "_active_patches", None):  # Their start() has been called.
+        yield LibraryPath("unittest.mock", ("patch",)), ""
     for manager, scope, values in history.open_managers():
         call = statements.aliases_in(scope).get(getattr(manager, "id", ""), manager)
         place = _place_of(getattr(call, "func", call), scope) or _class_of(values[0])

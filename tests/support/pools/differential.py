@@ -140,6 +140,14 @@ def turn(x):
 with patch.object(math, "pi", 3):
     show(turn)
 """, moves=True),
+    "started patch": Case("""
+import math
+from unittest.mock import patch
+def turn(x):
+    return math.pi * x
+patch("math.pi", 3).start()
+show(turn)
+""", moves=True),
     "block of a generator's file": Case("""
 import PIL.Image
 def mode(x):
