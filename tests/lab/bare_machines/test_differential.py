@@ -121,15 +121,23 @@ class TestWithHelpers:
             whys = (helper.call("leoronic_why", each["id"]) for each in helper.rows())
             return "done" in states() or any("was void" in why for why in whys)
 
+        def has_done_all_it_can():
+            if name in WITHOUT_CALLER:  # It can be idle until it has a new leader.
+                return states() == ["done"] * 3
+            return is_idle(helper)
+
         def leave_until_the_end():
-            until("a run has ended", has_run, 60)
-            if name in WITHOUT_CALLER:
-                until("it has a trace", lambda: states().count("done") > 1, 60)
-            with switched_off(lan, laptop):
-                until("the helper has done all it can", lambda: is_idle(helper), 60)
+            try:
+                until("a run has ended", has_run, 60)
                 if name in WITHOUT_CALLER:
-                    assert states() == ["done"] * 3
-            until("the caller is back", lambda: laptop.sh("leoronic_undrain")[0] == 0)
+                    until("it has a trace", lambda: states().count("done") > 1, 60)
+                with switched_off(lan, laptop):
+                    until("the helper has done all it can", has_done_all_it_can, 60)
+            finally:
+                until("the caller is back", undrains)
+
+        def undrains():
+            return laptop.sh("leoronic_undrain")[0] == 0
 
         laptop.call("leoronic_drain", laptop.address)
         places = compare(laptop, row, False, leave_until_the_end)

@@ -25,9 +25,11 @@ def frozen(pids):
 @contextmanager
 def switched_off(lan, machine):
     lan.cut_power(machine)
-    yield
-    lan.plug(machine)
-    machine.start()
+    try:
+        yield
+    finally:
+        lan.plug(machine)
+        machine.start()
 
 
 @contextmanager
