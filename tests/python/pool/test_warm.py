@@ -27,11 +27,11 @@ def unfinished(node):
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("name, most", [("", 2), ("rounds", 39)])
-def test_the_initializer_runs_once_for_each_worker(node, tmp_path, name, most):
-    """Without workers, each of the 40 rounds would start a process.
+@pytest.mark.parametrize("name, rounds, most", [("", 80, 2), ("rounds", 20, 6)])
+def test_the_initializer_runs_once_for_each_worker(node, tmp_path, name, rounds, most):
+    """Some `rounds` of the 80, one after another, use at most `most` processes.
 
-    A named pool usually starts four, and some more after a call that was held up.
+    After a call that was held up, a named pool rightly uses tasks for a while.
     """
     text = """
 import os
@@ -44,10 +44,11 @@ def start():
     TOKEN = os.urandom(8)
 
 with Cluster(NAME, initializer=start) as pool:
-    tokens = {token for _ in range(40) for token in pool.map(lambda x: TOKEN, range(8))}
-print(len(tokens), None in tokens)
+    tokens = [set(pool.map(lambda x: TOKEN, range(8))) for _ in range(80)]
+spans = [set().union(*tokens[n : n + ROUNDS]) for n in range(81 - ROUNDS)]
+print(min(map(len, spans)), None in set().union(*tokens))
 """
-    count, has_none = run(node, tmp_path, text, NAME=name).split()
+    count, has_none = run(node, tmp_path, text, NAME=name, ROUNDS=rounds).split()
     assert 1 <= int(count) <= most and has_none == "False"
     until("the workers have ended with the pool", lambda: not unfinished(node))
 
