@@ -38,6 +38,7 @@ from tests.bench import (
     large_library,
     last_task,
     library,
+    one_machine,
     pieces,
     placement_rules,
     pools,
@@ -160,33 +161,6 @@ def task_spooler(node):
             return options.tasks / timed(node, private + script)
         finally:
             run(node, private + "tsp -K")
-
-
-def beside_parallel():
-    """Short tasks by leoronic_map on one node, beside a local GNU parallel."""
-    if not shutil.which("parallel"):
-        print("| beside GNU parallel: it is not installed | | | | |")
-        return
-    parallel = "parallel --will-cite -j2"
-    with ExitStack() as stack:
-        (node,) = cluster(stack, 1, cores=2)
-
-        def echoes(program):
-            return 1000 / timed(node, "seq 1000 | %s 'echo {}'" % program)
-
-        def gzips(program):
-            folder = Path(tempfile.mkdtemp(dir=str(node.top)))
-            for number in range(500):
-                (folder / ("%d.txt" % number)).write_text(os.urandom(5000).hex())
-            script = "cd '%s'; %s 'gzip -k {}' %s *.txt"
-            mark = ":::" if program == parallel else "--"
-            took = timed(node, script % (folder, program, mark))
-            assert len(list(folder.glob("*.gz"))) == 500
-            return 500 / took
-
-        for what, measure in (("`echo {}`", echoes), ("`gzip` of 10 kB", gzips)):
-            found = beside(partial(measure, parallel), partial(measure, "leoronic_map"))
-            row("`leoronic_map` of %s, tasks/s" % what, *found, "GNU parallel")
 
 
 def many_values():
@@ -544,7 +518,7 @@ def encryption():
 
 # first_task comes first: the first start in a folder compiles, and uses 2 MiB more.
 QUICK = (first_task, one_node, one_node_full, three_nodes, one_at_a_time, many, idle)
-QUICK += (large_file, beside_parallel, many_values, beside_release, short_tasks)
+QUICK += (large_file, many_values, beside_release, short_tasks)
 QUICK += (encryption, large_input)
 BENCHES = {bench.__name__: bench for bench in (*QUICK, million)}
 # These take many minutes, and print tables of their own.
@@ -563,6 +537,7 @@ ON_BARE_MACHINES = {
     "real_jobs": real_jobs.measure,
 }
 LONG = {
+    "one_machine": lambda: one_machine.measure(options.rounds, PYTHON),
     "pools": lambda: pools.measure(options.rounds),
     "growth": growth.measure,
     "placement_rules": placement_rules.measure,

@@ -9,7 +9,7 @@ from typing import Callable, NamedTuple, Optional
 
 FFMPEG = "ffmpeg -nostdin -v error"
 PHOTO = (
-    "/usr/bin/convert -size 400x300 -seed 1 plasma: -resize 3200x2400"
+    "/usr/bin/convert -size 400x300 -seed 1 plasma: -resize {}"
     " -attenuate 0.3 +noise Gaussian -quality 90 -sampling-factor 2x2 jpg:-"
 )
 # Tones over noise, which compress as little as music does.
@@ -39,7 +39,11 @@ def with_comment(photo, number):
 
 
 def write_photo(path, number):
-    path.write_bytes(with_comment(output_of(PHOTO), number))
+    path.write_bytes(with_comment(output_of(PHOTO.format("3200x2400")), number))
+
+
+def write_small_photo(path, number):
+    path.write_bytes(with_comment(output_of(PHOTO.format("800x600")), number))
 
 
 def write_song(path, number):
@@ -88,6 +92,11 @@ JOBS = {
     "songs": Job("lame --quiet -h {}.wav {}.out", "{}.wav", write_song),
     "photos": Job(
         "convert -limit thread 1 {}.jpg -resize 50% jpg:{}.out", "{}.jpg", write_photo
+    ),
+    "thumbnails": Job(
+        "convert -limit thread 1 {}.jpg -resize 25% jpg:{}.out",
+        "{}.jpg",
+        write_small_photo,
     ),
     "logs": Job("xz <{}.log >{}.out", "{}.log", write_log),
     "checksums": Job("sha512sum {}.bin >{}.out", "{}.bin", partial(write_noise, 40)),

@@ -32,7 +32,7 @@ from tests.support.faults.lan_faults import on_a_terminal
 from tests.support.machines import netlab
 from tests.support.machines.bare_lan import BARE, CALLER, HOST, Setup, bare_lan
 
-ROWS = """photos:200 songs:48 clips:60 logs:20 frames:24 build:ninja
+ROWS = """photos:200 thumbnails:600 songs:48 clips:60 logs:20 frames:24 build:ninja
     photos:200:eight photos:200:disks clips:12:viewless halves:12"""
 WAYS = "alone parallel cold warm"
 TIMEOUT_S = 3600
@@ -121,7 +121,7 @@ def measure_way(lan, way, job, numbers, command):
     with Shares([laptop] if way == "alone" else lan.all) as shares:
         output = laptop.check(f"{command} 2>&1", folder, TIMEOUT_S)
     runs = shares.queued_runs() if laptop.is_up() else timed_runs(output)
-    print(f"  {way}: {shares.speed(runs):.2f}, in {shares.seconds:.1f} s")
+    print(f"  {way}: {shares.seconds:.1f} s, a speed of {shares.speed(runs):.2f}")
     print(*("    " + line for line in shares.lines(runs)), sep="\n", flush=True)
     if laptop.is_up() and len({run.machine for run in runs}) < len(lan.all):
         print(*(machine.told()[-2000:] for machine in lan.all), sep="\n", flush=True)
