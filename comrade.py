@@ -278,6 +278,11 @@ class Comrade(Machine[Core]):
         others = set(members.present.values()) - {self.core.me.node_id}
         return {i: name for i, name in members.names().items() if i in others}
 
+    def drop_caches(self) -> None:
+        """As in Machine."""
+        super().drop_caches()
+        self.core.chains.forget()
+
     def close(self) -> None:
         """Say goodbye to the other nodes, and end all tasks."""
         links = self.links.links.values()

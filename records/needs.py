@@ -230,6 +230,13 @@ class Needs(NamedTuple):
         return tuple([each.argument for each in self.conditions if each.kind is after])
 
     @property
+    def receives_results(self) -> bool:
+        """Whether the results of the tasks in `after` are laid over its inputs."""
+        if self.submitter is not None and self.submitter.follows_delivery:
+            return False
+        return bool(self.after) and self.workspace is not None
+
+    @property
     def disk(self) -> int:
         """The bytes that must be free where the task runs: STORAGE and its files."""
         if not self.files:
@@ -544,5 +551,6 @@ SUBMITTER: dict[str, Parser[object]] = {  # in the order of the fields of Submit
     "seen": NUMBER,
     "rm": matching(f"{REMOVE}|{KEEP}|{IF_ASKED}"),
     "out": parse_path,
+    "got": flag,
 }
 _UNSTORED = Submitter(removals="")  # what the absence of each field means

@@ -121,6 +121,9 @@ class Submitter(NamedTuple):
     # A path outside the directory that the task spells out, and may write to. A copy
     # would do that unobserved.
     outside: str = ""
+    # The results of the steps before this one were in its directory when that was
+    # listed, so it receives none of them; see commands/submit/earlier_steps.py.
+    follows_delivery: bool = False
 
     @property
     def is_open_ended(self) -> bool:

@@ -125,7 +125,7 @@ class Machine(Generic[CoreT]):
         )
         self.sandbox.disks.check_room = self.store.check_room
         self._gauges = Gauges(loop, core, self.sandbox, self.streams, links)
-        self._idle_memory = IdleMemory(loop, core.queue, self.task_files.drop_caches)
+        self._idle_memory = IdleMemory(loop, core.queue, self.drop_caches)
         self._kept_copies = KeptCopies(loop, self.streams, self.store, core)
         self._disk_faults = DiskFaults(loop, core, self.store.contents.originals.disks)
         serve_pieces(self.streams, self.store)
@@ -133,6 +133,10 @@ class Machine(Generic[CoreT]):
         self.streams.handlers[Service.PAUSE] = self.sharing.on_pause
         self.streams.handlers.update(Requests(self).handlers())
         self.streams.handlers[Service.COOKIE] = self.keyring.status
+
+    def drop_caches(self) -> None:
+        """Forget what makes a series of calls quick, since no task is running."""
+        self.task_files.drop_caches()
 
     # --- what each role supplies ------------------------------------------------------
 

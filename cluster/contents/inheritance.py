@@ -6,7 +6,8 @@ newest tries, if these succeeded.
 
 Thousands of tasks may run after the same job, so what they receive is computed once for
 each distinct set of conditions, and kept until one of the earlier tasks changes. A step
-of a chain continues from what was computed for the step before.
+of a chain continues from what was computed for the step before. Unpacking a record is
+slow, so each earlier task is summarized once, preferably while its record is at hand.
 """
 
 from __future__ import annotations
@@ -51,7 +52,48 @@ class InheritedResult(NamedTuple):
 
 def parents_of(record: Record) -> Parents:
     """Return the tasks and jobs whose results a task receives directly."""
-    return () if record.needs.workspace is None else record.needs.after
+    after = record.common_needs.after
+    return after if after and record.needs.receives_results else ()
+
+
+def _named_parents(record: Record) -> Parents:
+    after = record.common_needs.after
+    return after if after and record.needs.workspace is not None else ()
+
+
+class Ancestor(NamedTuple):
+    """What its heirs need to know about one try of a task. They sort by age."""
+
+    order: int
+    key: str
+    root: str
+    parents: Parents
+    added: float
+    successful_run: str
+    result: InheritedResult | None
+    # Checksums of the keys of its direct runs, and of those that have ended.
+    direct_runs: int
+    ended_direct_runs: int
+
+
+def _ancestor_of(task: Record) -> Ancestor:
+    direct_runs = ended_direct_runs = 0
+    for key, run in task.runs.items():  # One may outlast a duplicate's success.
+        if run.is_direct and run.phase is not Phase.RETURNED:
+            checksum = hash64(key) % NUMBER_MAX
+            direct_runs += checksum
+            ended_direct_runs += checksum if run.phase >= Phase.ENDED else 0
+    return Ancestor(
+        order=task.order,
+        key=task.key,
+        root=task.root,
+        parents=_named_parents(task),
+        added=task.added,
+        successful_run=_successful_run(task),
+        result=_result_of(task),
+        direct_runs=direct_runs,
+        ended_direct_runs=ended_direct_runs,
+    )
 
 
 class Ancestry:
@@ -72,16 +114,13 @@ class Ancestry:
             self.tasks = first.tasks.copy()
             self.watched = first.watched.copy()
 
-    def add(self, task: Record) -> None:
+    def add(self, task: Ancestor) -> None:
         """Take in the newest try of one more ancestor."""
-        self.watched[task.root] = _successful_run(task)
-        self.tasks[task.root] = _result_of(task)
+        self.watched[task.root] = task.successful_run
+        self.tasks[task.root] = task.result
         self.began_ns = min(self.began_ns, int(task.added * 1e9))
-        for key, run in task.runs.items():  # One may outlast a duplicate's success.
-            if run.is_direct and run.phase is not Phase.RETURNED:
-                checksum = hash64(key) % NUMBER_MAX
-                self.direct_runs += checksum
-                self.ended_direct_runs += checksum if run.phase >= Phase.ENDED else 0
+        self.direct_runs += task.direct_runs
+        self.ended_direct_runs += task.ended_direct_runs
 
     @property
     def direct_seen(self) -> int:
@@ -166,21 +205,48 @@ class Chains:
     def __init__(self, queue: Queue) -> None:
         self._queue = queue
         self._heirs: Counter[Parents] = Counter()  # unfinished tasks, by their parents
+        self._named: Counter[str] = Counter()  # how many of those lists have a parent
         self._cache: dict[Parents, Inheritance] = {}
         self._of_all: Ancestry | None = None  # the ancestry of all heirs together
+        self._summaries: dict[str, Ancestor] = {}  # by key
 
     def on_change(self, record: Record, old: State | None, new: State | None) -> None:
         """Follow one change of the queue."""
         if record.needs.conditions and (old in UNFINISHED) != (new in UNFINISHED):
             self._count_heir(parents_of(record), new in UNFINISHED)
+        is_summarized = self._summaries.pop(record.key, None) is not None
+        if new is not None and (is_summarized or self.has_heirs(record.label)):
+            self.summarize(record)
         comes_or_goes = old is None or new is None
         if not (comes_or_goes or State.DONE in (old, new)):
             return
-        if self._of_all and self._of_all.is_outdated_by(record, comes_or_goes):
-            self._of_all = None
+        of_all = self._of_all
+        if of_all and of_all.is_outdated_by(record, comes_or_goes):
+            if comes_or_goes or record.root in self._queue.tries:
+                self._of_all = None
+            else:  # Each task of a long job does this, and its ancestors stay the same.
+                of_all.tasks[record.root] = _result_of(record)
+                of_all.watched[record.root] = _successful_run(record)
         for parents, each in list(self._cache.items()):
             if each.ancestry.is_outdated_by(record, comes_or_goes):
                 del self._cache[parents]
+
+    def has_heirs(self, label: str) -> bool:
+        """Return whether an unfinished task receives a job's results directly."""
+        return bool(label) and self._named[label] > 0
+
+    def summarize(self, record: Record) -> Ancestor:
+        """Keep what heirs need to know about a task, so that it is not unpacked."""
+        if record.key not in self._summaries:
+            self._summaries[record.key] = _ancestor_of(record)
+        return self._summaries[record.key]
+
+    def forget(self) -> None:
+        """Free all that is remembered, unless an unfinished task needs it."""
+        if not self._heirs:
+            self._cache = {}
+            self._summaries = {}
+            self._of_all = None
 
     def _count_heir(self, parents: Parents, is_unfinished: bool) -> None:
         if not parents:
@@ -190,6 +256,10 @@ class Chains:
         if not self._heirs[parents]:
             del self._heirs[parents]
         if was_known != (parents in self._heirs):
+            for parent in parents:
+                self._named[parent] += -1 if was_known else 1
+                if not self._named[parent]:
+                    del self._named[parent]
             self._of_all = None
 
     def inheritance(self, parents: Parents) -> Inheritance:
@@ -249,7 +319,7 @@ class Chains:
         entered: set[str] = set()  # Conditions may form a cycle.
         watched.update((parent, "") for parent in parents if parent not in watched)
         # An explicit stack, since a chain may be longer than Python's recursion limit.
-        stack: list[tuple[Record | None, Iterator[Record]]] = [(None, iter(direct))]
+        stack: list[tuple[Ancestor | None, Iterator[Ancestor]]] = [(None, iter(direct))]
         while stack:
             heir, remaining = stack[-1]
             task = next(remaining, None)
@@ -259,30 +329,38 @@ class Chains:
                     ancestry.add(heir)
             elif task.root not in entered and task.root not in ancestry.tasks:
                 entered.add(task.root)
-                new = [p for p in parents_of(task) if "/" not in p or p not in watched]
+                new = [p for p in task.parents if "/" not in p or p not in watched]
                 watched.update((parent, "") for parent in new if parent not in watched)
                 stack.append((task, iter(self._tasks_of(new))))
         return ancestry
 
-    def _known_ancestry(self, task: Record) -> Ancestry | None:
+    def _known_ancestry(self, task: Ancestor) -> Ancestry | None:
         """Return a task's ancestors, if they are known and it is not among them."""
-        known = self._cache.get(parents_of(task))
+        known = self._cache.get(task.parents)
         if known is None or task.root in known.ancestry.tasks:
             return None
         return known.ancestry
 
-    def _tasks_of(self, parents: Iterable[str]) -> list[Record]:
-        """Return the newest tries of some tasks and jobs, oldest first."""
-        tasks: list[Record] = []
+    def _tasks_of(self, parents: Iterable[str]) -> list[Ancestor]:
+        """Return the newest tries of some tasks and jobs, by the age of the first."""
+        queue = self._queue
+        roots: list[str] = []
         for parent in parents:
             if "/" in parent:
-                tasks += self._queue.job_of(parent)
+                keys = queue.labels.get(parent, ())
+                roots += dict.fromkeys(self._summary(key).root for key in keys)
             else:
-                tasks += filter(None, [self._queue.newest(parent)])
-        return sorted(tasks, key=self._first_try)
+                roots.append(parent)
+        pairs = []
+        for root in roots:
+            keys = [k for k in (root, *queue.tries.get(root, ())) if k in queue.records]
+            if keys:
+                newest = max(map(self._summary, keys))
+                pairs.append((self._summary(root) if root in keys else newest, newest))
+        return [newest for _, newest in sorted(pairs)]
 
-    def _first_try(self, task: Record) -> Record:
-        return self._queue.records.get(task.origin, task) if task.origin else task
+    def _summary(self, key: str) -> Ancestor:
+        return self._summaries.get(key) or self.summarize(self._queue.records[key])
 
 
 def _successful_run(record: Record) -> str:

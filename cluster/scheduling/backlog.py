@@ -430,10 +430,15 @@ class Backlog:
 
     def _continue_search(self, condition: Condition, search: ConditionSearch) -> bool:
         """Examine some more tasks; return whether the search is complete."""
+        records = self.queue.records
+        has_heirs = self.chains.has_heirs(condition.argument)
         for _ in range(min(SCAN, len(search.left))):
             count = len(search.left)
-            record = self.queue.records.get(search.left[0])
-            if record is not None:
+            key = search.left[0]
+            if key in records and (has_heirs or records.head(key)[2] is not State.DONE):
+                record = records[key]
+                if has_heirs:
+                    self.chains.summarize(record)
                 self._note(condition, record, may_be_new=waits_for(condition, record))
             search.left.popleft()
             if len(search.left) == count:  # It was put back, for lack of time.

@@ -191,6 +191,7 @@ async def settle(
         may_repeat=wishes.may_repeat,
         direct=wishes.direct,
         direct_seen=wishes.direct_seen,
+        follows_delivery=wishes.follows_delivery,
         removals=IF_ASKED if survey.submitter.removals == IF_ASKED else wishes.removals,
         reads_unkept_status=bool(survey.unkept_status),
     )

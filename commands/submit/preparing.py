@@ -18,7 +18,7 @@ from commands.port.call import Call
 from commands.port.errors import UsageError, invalid_argument
 from commands.port.wording import quoted
 from commands.software.survey import Shell
-from commands.submit import machine_check, stdin
+from commands.submit import earlier_steps, machine_check, stdin
 from commands.submit.values import Row, Values
 from leoronic.shared.task_options import PROGRAMS_VARIABLE, PROGRAMS_WORDS
 from records.compat import NamedTuple
@@ -88,7 +88,12 @@ async def prepare(call: Call, options: Options, values: Values) -> PreparedCall:
     given = await _stdin(call, options, values.command, needs)
     programs = await _programs(call, options)
     shell = await _shell(call, options, values.command, needs)
-    request = (await _input_request(call, options, values, needs))._replace(
+    takes_files = shell is not None and "--no-send" not in options
+    parents = await earlier_steps.parents(call, needs, home if takes_files else "")
+    earlier = call.core.chains.ancestry(parents)
+    request = (await _input_request(call, options, values))._replace(
+        has_after=bool(parents),
+        chain_began_ns=earlier.began_ns,
         variables=variables,
         stdin=given.text,
         shell=shell,
@@ -101,11 +106,12 @@ async def prepare(call: Call, options: Options, values: Values) -> PreparedCall:
         merges_output=_merges_output(call, options),
         lacks_input=stdin.is_withheld(call, options, values.command, given),
     )
-    own = (
-        None
-        if shell is None
-        else _submitter_from_options(call, options, needs, programs)
-    )
+    own = None
+    if shell is not None:
+        own = _submitter_from_options(call, options, needs, programs)._replace(
+            direct_seen=earlier.direct_seen,
+            follows_delivery=bool(needs.after) and not parents,
+        )
     return PreparedCall(values, request, NewTask("", needs, home=home), own)
 
 
@@ -136,9 +142,7 @@ def _merges_output(call: Call, options: Options) -> bool:
     return waits and call.caller.has_one_output and "--everywhere" not in options
 
 
-async def _input_request(
-    call: Call, options: Options, values: Values, needs: Needs
-) -> InputRequest:
+async def _input_request(call: Call, options: Options, values: Values) -> InputRequest:
     placeholders = values.fields or Fields()
     has_log = options.verb == "map" and call.caller.has_variables
     return InputRequest(
@@ -152,8 +156,6 @@ async def _input_request(
         other_values=[piece.name for piece in values.pieces[:1]],
         sends=options.all("--send"),
         no_send="--no-send" in options,
-        has_after=bool(needs.after),
-        chain_began_ns=call.core.chains.ancestry(needs.after).began_ns,
         is_dry_run="--dry-run" in options,
         staged=options.get("--staged"),
         can_mount=await machine_check.can_mount(call, call.ghost),
@@ -218,7 +220,6 @@ def _submitter_from_options(
         may_repeat=needs.retries > 0 or "--retries" not in options,
         direct=SIDE_BY_SIDE if "--direct" in options else "",
         removals=KEEP if "--no-remove" in options else usual,
-        direct_seen=call.core.chains.ancestry(needs.after).direct_seen,
     )
 
 

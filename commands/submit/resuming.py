@@ -75,7 +75,8 @@ async def continue_from(
 def _earlier_steps(call: Call, prepared: PreparedCall) -> list[Record]:
     """Return the tasks of --after whose results may still change the inputs."""
     core = call.core
-    roots = core.chains.ancestry(prepared.model.needs.after).tasks
+    parents = prepared.model.needs.after if prepared.request.has_after else ()
+    roots = core.chains.ancestry(parents).tasks
     tasks = filter(None, map(core.queue.newest, roots))
     return [
         t for t in tasks if t.state in UNFINISHED or core.deliveries.is_coming(t.key)

@@ -6,6 +6,7 @@ from collections import defaultdict
 from contextlib import suppress
 from typing import Iterable, Mapping, Sequence
 
+from cluster.contents.inheritance import parents_of
 from cluster.scheduling.jobs.halting import is_halted, mark_for_call
 from commands.adding import enqueue
 from commands.adding.option_help import lists_options
@@ -387,7 +388,7 @@ async def _renew(
     for record in lookup.listing(call).add_keys(keys):
         other_values += values_of(record)
         await call.checkpoint()
-    earlier = call.core.chains.ancestry(records[0].needs.after)
+    earlier = call.core.chains.ancestry(parents_of(records[0]))
     tickets = [_ticket_of(call, record) for record in records]
     terms = _terms(group, records[0], tickets, checked_ns)
     request = InputRequest(
@@ -398,7 +399,7 @@ async def _renew(
         no_send=group.no_send,
         variables=await given_variables(call, records[0]),
         other_values=other_values,
-        has_after=any(record.needs.after for record in records),
+        has_after=any(record.needs.receives_results for record in records),
         chain_began_ns=earlier.began_ns,
         receipts=terms if group.line else None,
         can_mount=await machine_check.can_mount(call, node),

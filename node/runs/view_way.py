@@ -100,7 +100,7 @@ class ViewWay:
         session = self._session
         directory = self._directory
         await session.attach()
-        if not self._record.needs.after:  # The server gets ready meanwhile.
+        if not self._record.needs.receives_results:  # The server gets ready meanwhile.
             await session.begin(self._earlier)
         received = await directory.take(session.job.index.scope.directory)
         outside = await self._receive_outside(received)

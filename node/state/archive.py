@@ -1,6 +1,6 @@
 """The small outputs that are no longer among the newest, in a database of their own.
 
-The queue's database is read whole at each start and never shrinks. This one is opened
+The queue's database is read whole at each start and seldom shrinks. This one is opened
 only when it is used, and returns the space of each output that is removed. An output is
 checked against its digest when it is read; a file that SQLite finds damaged is removed.
 

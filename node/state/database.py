@@ -116,6 +116,21 @@ def checkpoint(db: Connection) -> None:
     db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
 
 
+def sizes(db: Connection) -> tuple[int, int]:
+    """Return the bytes of the file that are in use, and those that are not."""
+    page, total, unused = (
+        db.execute("PRAGMA " + name).fetchall()[0][0]
+        for name in ("page_size", "page_count", "freelist_count")
+    )
+    return page * (total - unused), page * unused
+
+
+def shrink(db: Connection) -> None:
+    """Give the unused pages back to the disk, in one transaction."""
+    db.execute("VACUUM")
+    checkpoint(db)
+
+
 def first_page(folder: str) -> bytes:
     """Return the page with the header and the schema, or b'' if it is unreadable."""
     try:

@@ -36,6 +36,8 @@ UNSAVED_BYTES_MAX = 8 << 20  # of small outputs in memory, while the disk fails
 RECENT_OUTPUTS, RECENT_BYTES_MAX = 256, 512  # stay in memory, to be printed at once
 ROWS_MAX = database.VALUES_MAX // 3  # in one statement
 RETRY_S = 1.0
+# The file is rewritten if so much of it is unused: in bytes, and relative to the rest.
+UNUSED_BYTES_MAX, UNUSED_FACTOR = 2 << 20, 3
 
 
 class Change(Protocol):
@@ -122,7 +124,9 @@ class DatabaseWriter:
         self._facts: dict[str, str] = {}
         self._saved_facts: dict[str, str] = {}
         self._outputs_bytes = database.outputs_bytes(db)  # or more, after repetitions
-        # The file does not shrink, so it keeps as many as an earlier release left.
+        self._may_shrink = True
+        self._has_removed = False  # rows, since the last look at the file's size
+        # The file seldom shrinks, so it keeps as many as an earlier release left.
         self._outputs_limit = min(
             max(self._outputs_bytes, OUTPUTS_BYTES), OUTPUTS_BYTES_MAX
         )
@@ -184,9 +188,22 @@ class DatabaseWriter:
             trouble = disk_trouble or trouble
             self._limit_unsaved_outputs()
         self._is_healthy = not trouble
+        if self._has_removed and self._is_healthy and self._may_shrink:
+            self._shrink_if_sparse()
         released = self._released
         self._released = set()
         return WriteOutcome(list(zip(pending, errors)), trouble, released)
+
+    def _shrink_if_sparse(self) -> None:
+        self._has_removed = False
+        try:
+            used, unused = database.sizes(self.db)
+            is_sparse = unused > max(UNUSED_BYTES_MAX, UNUSED_FACTOR * used)
+            # It needs a temporary copy and a log of that size.
+            if is_sparse and free_bytes(self._home) > 2 * (used + BALLAST_BYTES):
+                database.shrink(self.db)
+        except (DatabaseError, OSError):  # The next write finds out what is wrong.
+            self._is_healthy = self._may_shrink = False
 
     def _commit(self, changes: Sequence[Change], disk_trouble: str = "") -> str:
         """Write all of these or none; return why that failed, or ''."""
@@ -265,6 +282,7 @@ class DatabaseWriter:
             texts = self.db.execute(query, keys).fetchall()[0][0] or b""
             self._released.update(digests_in(texts.decode("ascii", "replace")))
         self.db.execute("DELETE " + rows, keys)
+        self._has_removed = True
 
     def _put_outputs(self, outputs: Mapping[str, bytes]) -> None:
         rows = [(digest.encode(), data) for digest, data in outputs.items()]

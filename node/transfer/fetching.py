@@ -261,8 +261,7 @@ class Transfers:
         """
         wanted = Wanted(digest, size, node, is_file or size > SMALL_OUTPUT_BYTES)
         if not wanted.is_file:
-            found = await self._store.output(digest)
-            return await self._read_small(wanted) if found is None else found
+            return (await self.find_small([wanted])).get(digest)
         contents = self._store.contents
         contents.use.mark_used(digest, is_fresh=is_file)
         if digest not in contents.held and contents.originals.has(digest):
@@ -271,6 +270,24 @@ class Transfers:
         if await self._get_large(wanted, is_awaited=True):
             return contents.path(digest)
         return None
+
+    async def find_small(self, outputs: Sequence[Wanted]) -> dict[str, bytes]:
+        """Like `find` for many small outputs; return those that exist, by digest."""
+        found = await self._store.outputs([wanted.digest for wanted in outputs])
+        by_node: dict[str, dict[str, Wanted]] = {}
+        for wanted in outputs:
+            if wanted.digest not in found:
+                by_node.setdefault(wanted.node, {})[wanted.digest] = wanted
+        for missing in by_node.values():
+            digests = list(missing)
+            for start in range(0, len(digests), BATCH_MAX):
+                some = digests[start : start + BATCH_MAX]
+                for source in self._sources(missing[some[0]]):
+                    found.update(await self._ask_for_small(source, some))
+                    some = [digest for digest in some if digest not in found]
+                    if not some:
+                        break
+        return found
 
     async def read(self, digest: str, node: str) -> bytes | None:
         """Return a content of moderate size from one node, without storing it."""
@@ -391,13 +408,6 @@ class Transfers:
             if not missing:
                 break
         return missing
-
-    async def _read_small(self, wanted: Wanted) -> bytes | None:
-        for source in self._sources(wanted):
-            found = await self._ask_for_small(source, [wanted.digest])
-            if found:
-                return found[wanted.digest]
-        return None
 
     async def _ask_for_small(self, source: str, digests: list[str]) -> dict[str, bytes]:
         args = {"digests": digests, "is_packed": True}

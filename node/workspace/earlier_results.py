@@ -21,7 +21,7 @@ from node.legacy.loading import load_manifest, result_of_full_view
 from node.links.services import Service
 from node.links.streams import Stream, Streams
 from node.loop import Thread, clock
-from node.transfer.fetching import Transfers
+from node.transfer.fetching import Transfers, Wanted
 from node.workspace.result_index import EarlierResult, ResultIndex
 from records.compat import NamedTuple
 from records.record import Record
@@ -126,11 +126,7 @@ class EarlierResults:
         known: dict[str, Manifest] = {}
         for each in others:
             known.update(each.manifests)
-        sources = {
-            link.digest: await self._fetch(link)
-            for link in links
-            if link.digest not in known
-        }
+        sources = await self._fetch([e for e in links if e.digest not in known])
         received = await thread.submit(
             _read, links, directory, sources, known, others, reader_is_untrusted
         )
@@ -160,14 +156,25 @@ class EarlierResults:
                 raise FileChanged(entry.digest, entry.path)
             raise OSError(f"{entry.path} could not be fetched")
 
-    async def _fetch(self, link: ResultLocation) -> Source:
-        found = await self._transfers.find(link.digest, link.size, link.worker)
-        if found is not None:
-            return found
-        # A large content may only have failed to fit here. The core knows who has it.
-        if link.size <= SMALL_OUTPUT_BYTES:
-            await self._report_lost(link)
-        raise OSError("a result of an earlier task could not be fetched")
+    async def _fetch(self, links: Sequence[ResultLocation]) -> dict[str, Source]:
+        """Return the manifests of some results, by digest."""
+        small = [
+            Wanted(link.digest, link.size, link.worker, is_file=False)
+            for link in links
+            if link.size <= SMALL_OUTPUT_BYTES
+        ]
+        sources: dict[str, Source] = {**await self._transfers.find_small(small)}
+        for link in links:
+            found: Source | None = sources.get(link.digest)
+            # A large one may only fail to fit here. The core knows who has it.
+            if link.size > SMALL_OUTPUT_BYTES:
+                found = await self._transfers.find(link.digest, link.size, link.worker)
+            elif found is None:
+                await self._report_lost(link)
+            if found is None:
+                raise OSError("a result of an earlier task could not be fetched")
+            sources[link.digest] = found
+        return sources
 
     async def _report_lost(self, link: ResultLocation) -> None:
         if self._queue is not None:

@@ -136,7 +136,7 @@ class RunDirectory:
         self.slot = self.slots.take(self._name, jobs, self._inner)
         self._is_taken = True
         self._top = self.slot.workspace.path if self._way is Way.PLAIN else directory
-        if record.needs.workspace is None or not record.needs.after:
+        if not record.needs.receives_results:
             return None
         try:
             return await self.slots.chains.receive(

@@ -59,7 +59,9 @@ def write_project(path, number):
 LARGE = 24, "{}.bin", partial(write_noise, 40)
 WORKS = {
     "echo": Work("1,000 `echo`", "echo {}", 1000),
-    "gzip": Work("`gzip -k` of 500 small files", "gzip -nk {}", 500, "{}.txt", write_text),
+    "gzip": Work(
+        "`gzip -k` of 500 small files", "gzip -nk {}", 500, "{}.txt", write_text
+    ),
     "md5sum": Work("`md5sum` of 24 files of 40 MB", "md5sum {}", *LARGE),
     "head": Work("`head -c 20M {} >{}.out` of those", "head -c 20M {} >{}.out", *LARGE),
     "convert": Work(

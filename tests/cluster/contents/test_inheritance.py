@@ -69,6 +69,19 @@ def test_a_task_receives_the_newest_results_of_its_ancestors_oldest_first():
     assert comrade.handed_on(last) == [first, retry, two]
 
 
+def test_the_tasks_of_a_long_job_are_not_unpacked_for_a_step(monkeypatch):
+    comrade, label = DrainedComrade(), "long/1-" + W
+    keys = [comrade.add(label=label) for _ in range(900)]
+    step = comrade.add(label)
+    chains = comrade.core.chains
+    chains.ancestors()
+    monkeypatch.delattr(table, "decode")
+    for key in keys:
+        comrade.end(key)
+        assert chains.ancestors()[key].left.digest == result(key)
+    assert comrade.handed_on(step) == keys
+
+
 def test_a_chain_may_be_very_long_or_a_cycle():
     comrade = DrainedComrade()
     keys = [comrade.add(f"1500-{W}")]
@@ -143,7 +156,7 @@ def test_each_step_of_a_chain_unpacks_only_the_step_before(monkeypatch):
         assert comrade.handed_on(key) == keys[:number]
         comrade.end(key)
         counts.append(len(unpacked))
-    assert counts[50] - counts[40] == counts[20] - counts[10] > 0
+    assert counts[50] - counts[40] == counts[20] - counts[10] <= 10
 
 
 def test_a_lost_result_is_no_longer_handed_on_by_any_later_step():

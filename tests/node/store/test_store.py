@@ -119,6 +119,19 @@ def test_written_rows_are_there_after_a_restart(home):
     assert "has vanished" in opened(home).notices[0] and rows_in(home) == {}
 
 
+def test_the_file_shrinks_once_most_rows_are_removed(home):
+    node = StoreNode(home)
+    keys = [f"{number}-a" for number in range(6000)]
+    assert node.write(dict.fromkeys(keys, b"x" * 2000)) == ""
+    assert (home / "queue/db").stat().st_size > 12e6
+    for start in range(10, len(keys), 500):
+        assert node.write(dict.fromkeys(keys[start : start + 500])) == ""
+    assert (home / "queue/db").stat().st_size < 3e6
+    assert node.write({"1-a": b"new"}) == ""
+    node.close()
+    assert rows_in(home) == {**dict.fromkeys(keys[:10], b"x" * 2000), "1-a": b"new"}
+
+
 def test_an_interrupted_first_start_is_not_reported_as_damage(home):
     child = os.fork()
     if not child:

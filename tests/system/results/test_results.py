@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 
+from commands.submit.earlier_steps import PASSED_ON_MAX
 from records.ways import Way
 from tests.support import requires
 from tests.support.clusters.every_way import in_ways
@@ -249,3 +250,26 @@ def test_a_result_larger_than_both_state_disks_is_delivered_after_one_run(
         assert [row["attempt"] for row in first.rows()] == [1]
         user("leoronic_clean")
         until("the workspace is removed", lambda: not os.listdir(str(second.directory)))
+
+
+@pytest.mark.parametrize("wait", ["leoronic_wait first", ":"], ids=["after", "during"])
+def test_a_step_after_a_long_job_sees_all_its_results(caller, wait):
+    count = PASSED_ON_MAX + 1
+    out = caller.check(f"""
+        seq {count} | leoronic_map --no-wait --name first 'echo {{}} >{{}}.a' >/dev/null
+        {wait}
+        leoronic_add --name second --after first 'cat *.a | wc -l >count' >/dev/null
+        leoronic_run --after second 'cat count 7.a'
+    """)
+    assert out == f"{count}\n7\n"
+
+
+def test_a_step_after_a_long_delivered_job_takes_only_the_files_at_home(caller):
+    out = caller.check(f"""
+        seq {PASSED_ON_MAX + 1} | leoronic_map --name first 'echo {{}} >{{}}.a'
+        rm 7.a
+        leoronic_run --after first 'ls *.a | wc -l'
+        mkdir ../other; cd ../other
+        leoronic_run --after first 'cat 7.a'
+    """)
+    assert out == f"{PASSED_ON_MAX}\n7\n"
