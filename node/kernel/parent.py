@@ -590,10 +590,9 @@ class Parent:
             status = self._status
             if self._unreported or (status is not None and has_children):
                 return False
-            has_rename_news = self._renamer is not None and self._renamer.has_news
-            if has_rename_news and status is not None:
-                return False
             if status is not None:
+                if self._renamer is not None and self._renamer.has_news:
+                    return False
                 is_plain = os.WIFEXITED(status) and status <= FAILED_STATUS_MAX
                 return is_plain and not select.select([leash], [], [], 0)[0]
 

@@ -57,6 +57,7 @@ BY_KERNEL = -1  # in place of an error number
 AT_FDCWD, NO_REPLACE, O_PATH, CLONE_FS = -100, 1, 0o10000000, 0x200
 CAPABILITIES_3, CHROOT_AND_PTRACE = 0x20080522, 1 << 18 | 1 << 19
 PATH_BYTES = 4096
+SETTLE_S = 0.05  # for the thread to finish an answer
 REFUSED_MAX = 100  # sources that are still there; each takes a descriptor
 TICK_NS = 2 * 10**7  # as in file_status.py, which this module cannot import
 PART_PREFIX = ".leoronic_part_"  # as in node/contents/filesystem.py
@@ -286,7 +287,11 @@ class Renamer:
     @property
     def has_news(self) -> bool:
         """Whether `end` may have something to report."""
-        return bool(self._refused) or self._was_interrupted or self._busy.locked()
+        # A short task often ends before the thread that has answered it runs again.
+        if not self._busy.acquire(timeout=SETTLE_S):
+            return True
+        self._busy.release()
+        return bool(self._refused) or self._was_interrupted
 
     def end(self) -> list[str]:
         """After a task: return the parent's replies about it."""
