@@ -68,6 +68,16 @@ class TaskCounts:
             self._note_result(home, key, None)
         self._over.discard(key)
 
+    def replace_last(self, retry: Record) -> None:
+        """Follow a retry in place of the list's last task, which has failed."""
+        key = self.tasks.keys[-1]
+        self.drop(key)
+        self.failed.discard(key)
+        self.tasks.drop_last()
+        self.tasks.append(retry)
+        self._over.add(retry.key)
+        self._on_change(retry, None, retry.state)
+
     def _on_change(self, record: Record, old: State | None, new: State | None) -> None:
         key = record.key
         was_open = key in self.open

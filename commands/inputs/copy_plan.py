@@ -40,6 +40,8 @@ class Copying(str, Enum):
     OR_REFUSE = "or refuse"  # It does not wait for its tasks.
     IF_THEY_FIT = "if they fit"
     SHARED_IF_THEY_FIT = "shared if they fit"  # The tasks' own stay in place.
+    # The same, even if they are not large, unless copying them takes only a moment.
+    SHARED_AND_FEW = "shared and few"
     NEVER = "never"  # --no-copy, which also applies if they are not large
 
 
@@ -80,7 +82,12 @@ def plan_copies(contents: ContentStore, files: CallFiles, copying: Copying) -> C
     total = sum(sizes.values()) + files.other_bytes
     is_large = files.was_large or _is_large(contents, total)
     if not (is_large or copying is Copying.NEVER):
-        return plan
+        if copying is not Copying.SHARED_AND_FEW:
+            return plan
+        own = _slow_to_copy(contents, files)
+        return plan._replace(
+            in_place=own, in_place_bytes=sum(map(sizes.__getitem__, own))
+        )
     if files.stored:
         sizes = {path: sizes[path] for path in sizes.keys() - files.stored}
         files = files._replace(sizes=sizes)
@@ -104,6 +111,20 @@ def _is_large(contents: ContentStore, size: int) -> bool:
     )
 
 
+def _slow_to_copy(contents: ContentStore, files: CallFiles) -> set[str]:
+    """Return the tasks' own files that are not small, if those are much together."""
+    small = contents.copy_limit // SMALL_FILE
+    sizes = {
+        path: size
+        for path, size in files.sizes.items()
+        if size > small and path not in files.shared and path not in files.common
+        if not files.is_forced(path)
+    }
+    if sum(sizes.values()) <= contents.quick_bytes_max() * files.share:
+        return set()
+    return _may_stay(contents, files._replace(sizes=sizes))
+
+
 def _staying(
     contents: ContentStore, files: CallFiles, copying: Copying, data: set[str]
 ) -> set[str]:
@@ -113,7 +134,7 @@ def _staying(
         return set()
     data = {path for path in data if not files.is_forced(path)}
     own: set[str] = set()
-    if copying is Copying.SHARED_IF_THEY_FIT:
+    if copying in (Copying.SHARED_IF_THEY_FIT, Copying.SHARED_AND_FEW):
         own = data.difference(files.shared)
     # A copy fits if it leaves room for results of its own size.
     size = sum(size for path, size in files.sizes.items() if path not in own)

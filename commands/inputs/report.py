@@ -108,7 +108,7 @@ def summary(
 def copy_note(copies: CopyPlan) -> str:
     """Return a line about large inputs; '' if there is nothing to say."""
     clauses = []
-    if copies.in_place_bytes:
+    if copies.in_place_bytes and copies.is_large:
         size = amount(copies.in_place_bytes)
         clauses.append(f"{size} are read in place; leave them alone until the job ends")
     if copies.avoidable_bytes:

@@ -370,7 +370,8 @@ def with_inputs(needs: Needs, recipe: Recipe, reply: ChosenInputs, index: int) -
     files = [file for file in needs.files if file.digest == workspace.stdin][:1]
     files += [file for file in needs.files if file.name in (*PROFILE_NAMES, GIVEN_NAME)]
     divisible = (f.digest for f in stored.files if f.name in reply.copies.divisible)
-    is_large = reply.copies.is_large or needs.piece is not None
+    copies = reply.copies
+    is_large = copies.is_large or bool(copies.in_place_bytes or needs.piece)
     data = LargeData(is_large, tuple(divisible), stored.unlisted_bytes)
     needs = needs._replace(
         files=(*stored.files, *files),

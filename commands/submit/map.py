@@ -33,6 +33,7 @@ from commands.submit.building import BuiltTasks
 from commands.submit.earlier_jobs import EarlierTasks
 from commands.submit.notifying import Notification
 from commands.submit.preparing import PreparedCall, home_of, prepare
+from commands.submit.renewing import Renewals
 from commands.submit.result_patterns import check_results
 from commands.submit.resuming import Continuation, Continuing
 from commands.submit.steps import announce, announce_left_out, print_dry_run
@@ -345,7 +346,8 @@ async def _finish_map(
         await summary.catch_up(records)
     facts = {"name": job.name, "count": count, "is_tagged": call.tags_lines}
     call.bookmark.ends_as("map", lambda: facts)
-    problems = await wait.attend(call, records, BOTH, summary=summary)
+    manner = wait.Manner(replacer=Renewals(call).replacement)
+    problems = await wait.attend(call, records, BOTH, summary=summary, manner=manner)
     await ended_tasks(call.control).flush(call.cwd)
     call.forget(keys)
     uncollected.set_collected(call, labels, True)

@@ -188,7 +188,11 @@ def _copying(options: Options) -> Copying:
         return Copying.NEVER
     if options.verb == "add" or "--no-wait" in options or "--at" in options:
         return Copying.OR_REFUSE
-    return Copying.SHARED_IF_THEY_FIT if options.verb == "map" else Copying.IF_THEY_FIT
+    if options.verb != "map":
+        return Copying.IF_THEY_FIT
+    # Its user may leave, or its tasks could not take a new version (renewing.py).
+    keeps_versions = any(each in options for each in ("--notify", "--after", "--halt"))
+    return Copying.SHARED_IF_THEY_FIT if keeps_versions else Copying.SHARED_AND_FEW
 
 
 async def _programs(call: Call, options: Options) -> str:

@@ -93,6 +93,9 @@ async def retry(call: Call) -> int:
     records = await (_chosen(call, named, repaired) if named else _all_failed(call))
     checked: dict[str, int] = {}
     held = await _held_back(call, records, checked)
+    for record in records:
+        if record.key in held and held[record.key].verdict not in REFUSED:
+            call.line(record.shown)  # A script may wait for the printed id.
     records = [options.applied_to(r) for r in records if r.key not in held]
     code = int(any(finding.verdict in REFUSED for finding in held.values()))
     readable = await _with_disks(call, records, disks)
@@ -107,8 +110,7 @@ async def retry(call: Call) -> int:
             needs = needs._replace(disks=await disks.accepted(record))
         if needs.halt:
             needs = needs._replace(halt=mark)
-        task = NewTask(record.command, needs, home=record.home, value=record.value)
-        tasks.append(enqueue.as_retry(call.core, task, record))
+        tasks.append(_retry_of(call, record, needs))
         await call.checkpoint()
     if (repaired or held) and not tasks:
         return code
@@ -122,6 +124,25 @@ async def retry(call: Call) -> int:
             job = lookup.word_for(call.core, records[0].label)
             call.err(f"that was one task. For its job's others: leoronic_retry {job}")
     return code
+
+
+async def with_present_inputs(call: Call, records: list[Record]) -> dict[str, NewTask]:
+    """Return retries by key, except where the inputs cannot or must not be read."""
+    checked: dict[str, int] = {}
+    held = await _held_back(call, records, checked)
+    records = [record for record in records if record.key not in held]
+    readable = await _with_disks(call, records, DiskStates(call))
+    renewed = await _read_inputs(call, readable, checked)
+    return {
+        record.key: _retry_of(call, record, renewed[record.key])
+        for record in records
+        if record.key in renewed
+    }
+
+
+def _retry_of(call: Call, record: Record, needs: Needs) -> NewTask:
+    task = NewTask(record.command, needs, home=record.home, value=record.value)
+    return enqueue.as_retry(call.core, task, record)
 
 
 def _ticket_of(call: Call, record: Record) -> Ticket:
@@ -173,9 +194,6 @@ async def _held_back(
                 pairs = zip(group, map(_for_whole_group, judgement.findings))
                 held.update((r.key, f) for r, f in pairs if f.verdict in REPLACING)
     asking_receipts.tell_conversions(call, [*held.values()], "type the map again")
-    for record in records:
-        if record.key in held and held[record.key].verdict not in REFUSED:
-            call.line(record.shown)  # A script may wait for the printed id.
     return held
 
 

@@ -120,7 +120,8 @@ async def finish_run(call: Call, records: TaskList) -> int:
     (record,) = records
     call.bookmark.ends_as("run", dict)
     try:
-        problems = await wait.attend(call, records, BOTH, from_first_attempt=True)
+        manner = wait.Manner(from_first_attempt=True)
+        problems = await wait.attend(call, records, BOTH, manner=manner)
     except DiskAwaited as awaited:
         raise Refused(await cancel_run(call, record.key, awaited.obstacle)) from None
     except (Cancelled, Refused) as end:  # The caller has left, or it can never start.

@@ -97,7 +97,8 @@ def _announce_inputs(call: Call, built: BuiltTasks) -> None:
     if not built.is_portion:
         call.err(built.summary)
         call.err(report.copy_note(built.reply.copies))
-    elif built.reply.copies.in_place_bytes:  # growing.py gives the figures.
+    elif built.reply.copies.in_place_bytes and built.reply.copies.is_large:
+        # growing.py gives the figures.
         call.err("the inputs are read in place; leave them alone until the job ends")
 
 

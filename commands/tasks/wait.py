@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Callable, Sequence
+from typing import Awaitable, Callable, Optional, Sequence
 
 from commands.following import (
     causes,
@@ -43,6 +43,19 @@ from records.submitter import KEEP
 BATCH_S = 0.02
 BATCH_FROM_TASKS = 16
 SILENT_TASKS = 3  # in a row without output; the next is then seldom asked for any
+
+# Is given a finished task and all that remain. It may return a retry to be followed.
+Replacer = Callable[[Record, TaskList], Awaitable[Optional[Record]]]
+
+
+class Manner(NamedTuple):
+    """How `attend` follows its tasks."""
+
+    from_first_attempt: bool = False  # It prints the failed attempts too.
+    replacer: Replacer | None = None
+
+
+USUAL = Manner()
 
 
 class WaitScope(NamedTuple):
@@ -209,7 +222,7 @@ async def attend(
     streams: Streams,
     until: float = NEVER,
     summary: Summary | None = None,
-    from_first_attempt: bool = False,
+    manner: Manner = USUAL,
 ) -> TaskList:
     """Wait until tasks have finished and any results due here have been delivered.
 
@@ -223,11 +236,12 @@ async def attend(
     """
 
     def printer_of(record: Record) -> OutputPrinter:
-        return OutputPrinter(call, record, streams, from_first_attempt)
+        return OutputPrinter(call, record, streams, manner.from_first_attempt)
 
     with UnreadOutputs(call, streams) as unread:
         await unread.expect(remaining)
         notes = Notes(call, unread, summary or Summary(call))
+        notes.replacer = manner.replacer
         if notes.summary.is_map:
             notes.file = await output_files.begin(call, remaining)
         try:
@@ -284,14 +298,11 @@ async def _follow(
         is_all_printed = printer.is_complete or (is_unchanged and not has_printed)
         is_finished &= is_given_up or not is_awaited(core, record)
         if is_finished and is_all_printed:
-            remaining.drop_last()
-            notes.report(record, printer)
+            if not await notes.follow_replacement(record, printer, counts):
+                notes.report(record, printer)
+                _take_off(record, counts, None if is_given_up else failures)
             printer = None
             is_batching = bool(streams) and len(remaining) >= BATCH_FROM_TASKS
-            if reasons.is_unsuccessful(record) and not is_given_up:
-                failures.append(record)
-            else:
-                counts.drop(record.key)
             await call.checkpoint()
         elif has_printed or not is_unchanged:
             await call.wait_for_room()
@@ -309,6 +320,15 @@ async def _follow(
             await call.wait_for_change(due_at)
     call.bookmark.place = None
     return failures
+
+
+def _take_off(record: Record, counts: TaskCounts, failures: TaskList | None) -> None:
+    """Be done with the next task. Without `failures`, its outcome does not count."""
+    counts.tasks.drop_last()
+    if failures is not None and reasons.is_unsuccessful(record):
+        failures.append(record)
+    else:
+        counts.drop(record.key)
 
 
 def _earlier_failures(
@@ -362,6 +382,7 @@ class Notes:
     def __init__(self, call: Call, unread: UnreadOutputs, summary: Summary) -> None:
         self.summary = summary
         self.file: output_files.NotedFile | None = None  # which gets the outputs
+        self.replacer: Replacer | None = None
         self.disks = DiskWait(call)
         self.gaps = Gaps()
         self.earlier_flaws: Sequence[str] = ()  # `flaws` from before an update
@@ -385,6 +406,20 @@ class Notes:
         printer.is_likely_silent = self._silent >= SILENT_TASKS
         if self._errors and _errors_of(record) in self._errors:
             printer.skip_errors()
+
+    async def follow_replacement(
+        self, record: Record, printer: OutputPrinter, counts: TaskCounts
+    ) -> bool:
+        """Put a retry in the place of the next task; return whether there is one."""
+        if self.replacer is None or printer.has_printed:
+            return False
+        retry = await self.replacer(record, counts.tasks)
+        if retry is None:
+            return False
+        self._unread.on_printed(record)
+        counts.replace_last(retry)
+        await self._unread.expect(lookup.listing(self._call, [retry]))
+        return True
 
     def flaws(self) -> list[str]:
         """Return what is wrong with the output that has been printed."""

@@ -42,6 +42,7 @@ SMALL_OUTPUT_BYTES = 64 << 10  # outputs up to this size are in the database ins
 BATCH_MAX = 100  # contents that are written before they are synced together
 SPARE_RESERVE_BYTES_MAX = 2 << 30  # spare copies leave a quarter of the disk, or this
 COPY_LIMIT_BYTES = 1 << 30  # unless LEORONIC_COPY_LIMIT is set
+QUICK_SHARE = 32  # of that limit, so 32 MiB: see `quick_bytes_max`
 KEPT_SHARE = 20  # Copies that no task needs take at most a twentieth of the disk.
 
 
@@ -258,6 +259,10 @@ class ContentStore:
         if self.is_limit_given:
             return self.copy_limit
         return min(self.copy_limit, total_bytes(self.folder) // KEPT_SHARE)
+
+    def quick_bytes_max(self) -> int:
+        """Return how much of a job's data is copied even if that is not necessary."""
+        return self.copy_limit // (1 if self.is_limit_given else QUICK_SHARE)
 
     def _give_names(self, written: Sequence[tuple[str, str]], is_fresh: bool) -> None:
         """Sync files and rename each to its digest, unless that content is here."""

@@ -2,8 +2,8 @@
 
 A comrade delivers to itself, or asks one of its ghosts. The contents are first fetched
 into the store, several results at once. What does not fit the state disk is instead
-read from another node straight into the destination. So is a result beyond the bound on
-kept copies, unless it can be moved there from the store (single_copies.py).
+read from another node straight into the destination. So are all but a job's first
+results, unless they can be moved there from the store (single_copies.py).
 
 Each destination directory has its own thread (directory_thread.py), so one on a file
 server that hangs holds up no other.
@@ -256,7 +256,8 @@ class Deliveries:
         contents = self._contents
         # The store may be on the destination's disk, where a copy needs as much again.
         has_room = 3 * size < free_bytes(contents.folder)
-        is_kept = has_room and job_bytes <= contents.kept_bytes_max()
+        most = min(contents.kept_bytes_max(), contents.quick_bytes_max())
+        is_kept = has_room and job_bytes <= most
         if is_kept or request.origin.is_needed or not request.overwrite:
             return has_room, False
         if not has_room and contents.eviction.shares_disk_with(request.directory):

@@ -1,8 +1,9 @@
 """Checksums of the files in place that runs read on the caller's own machine.
 
 Those reads pass the node by, so it reads the files too: their beginning before the
-first run, and the rest in a thread meanwhile. A task that ends much sooner has used
-little of its file, and the rest then stays unread (D23).
+first run, and the rest in a thread meanwhile. A checksum only saves repeating a task
+after a harmless change of its file's status. So it gets a small share of the task's
+time, and the file of a task that is quick for its size stays partly unread (D23).
 
 Everything here may block.
 """
@@ -20,9 +21,9 @@ from node.contents.reference_checks import ReferenceChecks
 from node.contents.references import Reference
 from node.contents.seen_bytes import SeenBytes
 from node.disk import PIECE_BYTES, PathLocks, open_unblocked
-from node.futures import NEVER
 
 EARLY_BYTES = PIECE_BYTES  # are read before the first run, and spare most a thread
+TIME_SHARE = 0.05  # of a core, and afterwards of the time that the run has taken
 
 
 class HomeChecksums:
@@ -34,7 +35,7 @@ class HomeChecksums:
         self._gaps: dict[str, list[tuple[int, int]]] = {}  # to be read, from the last
         self._deadlines: dict[str, float] = {}  # by digest, once its run has ended
         self._locks = PathLocks()
-        self._is_stopped = False
+        self._stopped = threading.Event()
 
     def add(self, reference: Reference) -> None:
         """Take note of a file, with a status that holds for all that runs have read."""
@@ -55,7 +56,7 @@ class HomeChecksums:
 
     def stop(self) -> None:
         """End that reading. Does not block."""
-        self._is_stopped = True
+        self._stopped.set()
 
     def is_whole(self, digest: str) -> bool:
         """Return whether all of a file was read before anything happened to it."""
@@ -68,20 +69,23 @@ class HomeChecksums:
 
     def _work(self, digests: Sequence[str]) -> None:
         for digest in digests:
-            if digest not in self._deadlines:
-                self._read(digest, NEVER)
+            while digest not in self._deadlines:
+                began_s = time.thread_time()
+                if not self._read(digest, until=0.0):
+                    break
+                self._stopped.wait((time.thread_time() - began_s) / TIME_SHARE)
 
     def _read(self, digest: str, until: float) -> int:
         """Read at least one piece, if any is left; return how many bytes were read."""
         reference = self._references[digest]
         gaps = self._gaps[digest]
         total = 0
-        if reference.seen is None or not gaps or self._is_stopped:
+        if reference.seen is None or not gaps or self._stopped.is_set():
             return 0
         note_read = partial(self._checks.note_read, reference)
         with self._locks.held(digest), suppress(OSError):
             with open_unblocked(reference.path) as file:
-                while gaps and not self._is_stopped:
+                while gaps and not self._stopped.is_set():
                     start, stop = gaps[-1]
                     data = os.pread(
                         file.fileno(), min(PIECE_BYTES, stop - start), start

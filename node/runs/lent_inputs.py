@@ -28,7 +28,7 @@ from node.errors import FileChanged, words
 from node.futures import NEVER
 from node.kernel.file_calls import ask_served_version
 from node.running.interfaces import FinishedRun
-from node.runs.home_checksums import HomeChecksums
+from node.runs.home_checksums import TIME_SHARE, HomeChecksums
 from node.runs.lacks import void_by_touch
 from node.view.entries import AT_CALLER
 from node.view.worker import lending
@@ -196,7 +196,9 @@ class LentInputs:
         """
         used = dict(self._named_by(run.record))
         used.update((p, self._in_place[p]) for p in written if p in self._in_place)
-        until = time.monotonic() + run.took_s  # A longer reading is not worth it.
+        # Where a file is replaced, a missing checksum may also leave two versions.
+        share = TIME_SHARE if used.keys().isdisjoint(written) else 1.0
+        until = time.monotonic() + share * run.took_s
         found = (
             entry
             for path, entry in used.items()

@@ -34,7 +34,7 @@ from node.contents.manifest import (
     parents,
 )
 from node.contents.repositories import root_of
-from node.disk import discard
+from node.disk import discard, start_flushing
 from node.workspace.cache_names import is_cache
 from node.workspace.changes import Changes
 from records.compat import NamedTuple
@@ -179,6 +179,8 @@ class ResultCapture:
     def _move(self, full: str) -> str:
         set_mode(full, 0o600)
         os.utime(full)  # The store drops first what was used least recently.
+        with open(full, "rb", 0) as file:  # The disk works while the file is hashed.
+            start_flushing(file.fileno(), 0, 0)
         try:
             return self._contents.adopt(full)
         except OSError as error:

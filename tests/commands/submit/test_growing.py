@@ -32,7 +32,8 @@ def nodes(tmp_path_factory):
     program = copy_program(tmp_path_factory.mktemp("growing") / "program")
     with (program / "node/workspace/snapshot.py").open("a") as file:
         file.write(HOLD)
-    with Cluster(1, first=131) as cluster:
+    copying = {"LEORONIC_COPY_LIMIT": "1G"}  # By default, these files stay in place.
+    with Cluster(1, first=131, env=copying) as cluster:
         (comrade,) = cluster.nodes
         comrade.program = program
         comrade.restart()
