@@ -3,6 +3,7 @@
 A sample of each block shows how much it would shrink, and how fast this processor
 compresses it. The stream knows how fast its link has been. Tasks want the processor
 too, so a block is compressed only if that takes less time than it saves the link.
+If they leave so little of it that the link has to wait, the next blocks stay plain.
 """
 
 from __future__ import annotations
@@ -15,7 +16,9 @@ from node.links.streams import Stream
 from node.transfer.blocks import BLOCK_BYTES, DEFLATED, PLAIN, Block, plain
 
 LEVEL = 1  # on text, level 6 takes four times as long to save another quarter
-SLICES, SLICE_BYTES = 4, 2 << 10  # of a sample
+# Where a sample's slices lie in the quarters of the data. At even distances, they would
+# find repetitions that are too far apart for zlib, as among similar files in a bundle.
+PLACES, SLICE_BYTES = (0.5, 0.13, 0.89, 0.37), 2 << 10
 BYTES_MIN = 1 << 10  # less fits one packet anyway
 SHARE_MAX = 0.9  # of its size; what shrinks less is not worth the receiver's time
 MARGIN = 1.25  # of the time saved, over the time spent
@@ -26,9 +29,9 @@ LEAD_BYTES = 8 << 20  # of the content; the receiver stores so much in well unde
 
 def sample_of(read: Callable[[int, int], bytes], size: int) -> bytes:
     """Return slices from all over some bytes. `read` takes a length and an offset."""
-    step = max(size // SLICES, SLICE_BYTES)
-    first = (step - SLICE_BYTES) // 2
-    return b"".join(read(SLICE_BYTES, at) for at in range(first, size, step))
+    step = max(size // len(PLACES), SLICE_BYTES)
+    starts = (n * step + int(at * (step - SLICE_BYTES)) for n, at in enumerate(PLACES))
+    return b"".join(read(SLICE_BYTES, start) for start in starts if start < size)
 
 
 def packed_share(sample: bytes) -> float:
@@ -65,7 +68,7 @@ class Upload:
         self._stream = stream
         self._content_bytes = self._wire_bytes = 0  # so far
         self._reported_bytes = 0  # of the content
-        self._plain = 0  # samples in a row whose blocks stayed plain
+        self._plain = 0  # samples in a row whose blocks stayed plain, or were late
         self._skipped = 0  # blocks since the last sample
 
     def content_bytes(self, wire_bytes: int) -> int:
@@ -84,9 +87,12 @@ class Upload:
         if self._skipped < min(self._plain, SKIPPED_MAX):
             self._skipped += 1
             return block
-        block = packed(block, self._stream.link_bytes_s)
+        began = time.monotonic()
+        link_bytes_s = self._stream.link_bytes_s
+        block = packed(block, link_bytes_s)
+        is_slow = time.monotonic() - began > block.size / link_bytes_s
         self._skipped = 0
-        self._plain = self._plain + 1 if block.kind == PLAIN else 0
+        self._plain = self._plain + 1 if block.kind == PLAIN or is_slow else 0
         return block
 
     def pieces(self, blocks: Iterator[Block]) -> Iterator[bytes]:

@@ -63,7 +63,9 @@ if TYPE_CHECKING:
     from node.workspace.inputs_in_place import InputsInPlace
 
 OWN_PATHS_MAX = 32  # that a record lists; a task with more gets its own manifest
-BUNDLE_BYTES = LARGE_BYTES  # a node that runs one task fetches its whole bundle
+# A node that runs one task fetches its whole bundle, but each has a fixed cost too. So
+# they grow with the bundles before them, by this share of those.
+BUNDLE_BYTES_MIN, BUNDLE_BYTES_MAX, BUNDLE_GROWTH = LARGE_BYTES, 1 << 20, 1 / 8
 BUNDLE_ENTRIES = 256
 ENTRY_BYTES = 200  # roughly, in a manifest's index
 # What a record may spend on listing a task's own files in place, and the shared ones.
@@ -195,12 +197,14 @@ class Snapshot:
         self._large: dict[str, File] = {}
         self._parents: set[str] = set()
         self._bundle_of: dict[str, _Bundle] = {}
+        self._bundled_bytes = 0
         self.shared: Sequence[str] = ()  # the shared paths, once they are stored ...
         self._common: Inputs | None = None  # ... as these inputs
         self._reused: set[str] = set()  # by `reuse_shared`
 
     def reuse_shared(self, earlier: Snapshot, shared: Sequence[str]) -> None:
         """Take the shared paths as an earlier snapshot has stored them, if it has."""
+        self._bundled_bytes = earlier._bundled_bytes
         if earlier._common is None or earlier.shared != shared:
             return
         self.shared = earlier.shared
@@ -415,11 +419,13 @@ class Snapshot:
             size = sum(
                 self._entries[p].size for p in new if not self._is_own_content(p)
             )
-            is_full = bundles[-1].size + size > BUNDLE_BYTES
+            most = max(BUNDLE_GROWTH * self._bundled_bytes, BUNDLE_BYTES_MIN)
+            is_full = bundles[-1].size + size > min(most, BUNDLE_BYTES_MAX)
             if is_full or len(bundles[-1].paths) + len(new) > BUNDLE_ENTRIES:
                 bundles.append(_Bundle())
             bundles[-1].paths += new
             bundles[-1].size += size
+            self._bundled_bytes += size
             bundle_of.update(dict.fromkeys(new, bundles[-1]))
         for bundle in bundles:
             if bundle.paths:

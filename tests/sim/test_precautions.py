@@ -117,12 +117,15 @@ def test_a_trace_has_a_budget_until_the_user_may_be_leaving(event):
     assert max(budgets(world)) == float("inf")
 
 
-def test_a_library_gets_spare_copies_only_when_its_user_may_be_leaving():
+@pytest.mark.parametrize("sending_s, seconds", [(1.5 * ATTENDED_S, 20), (150, 5)])
+def test_costly_spare_copies_are_made_only_when_the_user_may_be_leaving(
+    sending_s, seconds
+):
     world = Home(**HELPERS)
     laptop = world.node("a")
     laptop.attended.append("job")
     size = 10 * MB
-    submit(world, world.tasks(int(1.5 * ATTENDED_S * RATE / size), "20 0", size))
+    submit(world, world.tasks(int(sending_s * RATE / size), f"{seconds} 0", size))
     world.run(60)
     used = size * sum(map(begun(world).count, HELPERS))
     assert sum(received(world).values()) * MB < used + 3 * len(HELPERS) * size

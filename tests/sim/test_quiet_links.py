@@ -25,7 +25,12 @@ def test_a_bystander_gets_the_changes_of_a_job_together_and_the_last_ones_soon()
     world = Home(**SLOW)
     boxes = world.node("a").replicas.boxes.values()
     before = [box.sent for box in boxes]
-    took_s = world.map(100, "0.1 0")
+    tasks = world.tasks(100, "0.1 0")
+    began = world.t
+    # The limit keeps their ranges short, so that the first peer hears of many.
+    submit(world, [t._replace(needs=t.needs._replace(timeout=1.0)) for t in tasks])
+    assert world.until(lambda: is_over(world), 100, 0.01)
+    took_s = world.t - began
     frames = sorted(box.sent - sent for box, sent in zip(boxes, before))
     assert frames[1] < 3 * took_s < frames[2]
     world.run(0.1)

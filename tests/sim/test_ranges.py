@@ -29,19 +29,20 @@ def queued_on(world, name):
 
 
 @pytest.mark.medium
-def test_each_task_starts_once_and_ranges_grow_to_a_quarter_of_a_second():
+def test_each_task_starts_once_and_ranges_grow_to_a_second():
     world = Home(programs=0, b=1, x=1)
     world.judge.is_healthy = True
-    world.map(400, "0.01 0")
-    assert len(begun(world)) == 400 and set(begun(world)) == set("abx")
-    assert 0.8 * RANGE_S <= 0.011 * max(lengths(world)) <= RANGE_S
+    world.map(900, "0.01 0")
+    assert len(begun(world)) == 900 and set(begun(world)) == set("abx")
+    longest_s = ranges.STRETCH_MAX * RANGE_S
+    assert 0.8 * longest_s <= 0.011 * max(lengths(world)) <= longest_s
     assert list(dict.fromkeys(lengths(world)))[:2] == [1, ranges.GROWTH]
 
 
 @pytest.mark.parametrize(
     "command, how, needs",
     [
-        ("0.2 0", {}, {}),
+        ("0.6 0", {}, {}),
         ("0.01 0", {"may_repeat": False}, {}),
         ("0.01 0", {"is_pool": True}, {}),
         ("0.01 0", {"at_most": 1}, {}),

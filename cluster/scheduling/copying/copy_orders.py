@@ -33,7 +33,7 @@ from records.needs import File
 from records.record import Record
 
 # A link takes another transfer while it carries fewer transfers and bytes than these.
-OVERLAPS = ((4, 16 << 20), (8, 2 << 20))
+OVERLAPS = ((4, 10 << 20), (8, 2 << 20))
 RECEIPT_S = 5.0  # an order that is not confirmed by then was lost
 RETRY_FIRST_S, RETRY_MOST_S = 1.0, 120.0
 PAUSE_S = 0.5  # after a failure, a node is sent nothing else for this long

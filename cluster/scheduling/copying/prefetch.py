@@ -22,11 +22,14 @@ from cluster.scheduling.copying.copy_orders import CopyOrders, Urgency
 from cluster.scheduling.rules.eligibility import FIT, HISTORY, ROOM, SPEED
 from cluster.scheduling.rules.pairing import Pairing, likeness_of
 from cluster.scheduling.scheduler import Scheduler
+from cluster.scheduling.timing.move_costs import absent_packs
+from cluster.scheduling.timing.ranges import length_for
 from cluster.scheduling.waiting_groups import job_for_turns
 from records.needs import File
-from records.record import Record
+from records.record import Phase, Record
 
-AHEAD = 2  # tasks for each core whose inputs are fetched before the core is free
+# Tasks for each core whose inputs are fetched before it is free. A range counts as one.
+AHEAD = 2
 SPARE_TASKS = 16  # examined beyond what the workers can take, in case some do not fit
 BUSY_MAX = 8  # tasks in a row that find no free link, before a pass gives up
 
@@ -66,6 +69,7 @@ class PrefetchRound:
         self._workers = {w: one for w, one in scheduler.workers.items() if one.is_open}
         self._unfilled: dict[str, int] = {}  # writer -> cores to fill in this pass
         self._is_for_now = True
+        self._first: Record | None = None  # of the tasks with large inputs
         self.lacks_links = False  # A copy has to wait for the end of another.
         self._examined: dict[str, Candidate] = {}  # by task; valid until the next order
         self._answers: dict[object, bool] = {}  # of `_would_run`
@@ -81,7 +85,7 @@ class PrefetchRound:
         # Another machine may be free first, and must then be the only one with a copy.
         records = [each for each in self._assign(records) if not each.needs.keeper]
         self._is_for_now = False
-        self._unfilled = {w: AHEAD * worker.cores for w, worker in workers}
+        self._unfilled = {w: self._ahead(worker) for w, worker in workers}
         first, rest = self._split_by_turns(records)
         self._assign(self._assign(first) + rest)
         return count
@@ -114,10 +118,11 @@ class PrefetchRound:
         """Return the first tasks with large inputs that some worker could run."""
         scheduler = self._scheduler
         workers = self._workers.values()
-        most = min((1 + AHEAD) * sum(w.cores for w in workers) + SPARE_TASKS, SCAN)
         records: list[Record] = []
         fitting: set[object] = set()
         bulky = [group for group in scheduler.groups.in_turn() if group.shape.is_bulky]
+        self._first = bulky[0].first if bulky else None
+        most = min(sum(w.cores + self._ahead(w) for w in workers) + SPARE_TASKS, SCAN)
         for group in bulky:
             for record in list(islice(group.upcoming(), most)):
                 files = scheduler.inputs.large_of(record)
@@ -131,6 +136,23 @@ class PrefetchRound:
             if len(records) >= SCAN:
                 break
         return records
+
+    def _ahead(self, worker: Worker) -> int:
+        """Return how many cores' worth of tasks a worker should have the inputs of."""
+        scheduler = self._scheduler
+        if self._first is None or len(scheduler.workers) < 2:
+            return AHEAD * worker.cores
+        pairing = Pairing(scheduler, worker, self._first, self._now)
+        if self._awaits_programs(pairing):  # They need the link first.
+            return 0
+        return (AHEAD + length_for(pairing) - 1) * worker.cores
+
+    def _awaits_programs(self, pairing: Pairing) -> bool:
+        worker = pairing.worker
+        has_begun = pairing.record.label in worker.range_histories or any(
+            task.runs[key].phase is Phase.STARTED for key, task in worker.runs.items()
+        )
+        return not has_begun and bool(absent_packs(pairing))
 
     def _idle_cores(self, worker: Worker) -> int:
         is_held_back = worker.kept_for or self._scheduler.is_failing(worker)
@@ -196,7 +218,9 @@ class PrefetchRound:
             workers = map(self._workers.__getitem__, self._unfilled)
             complete = [w.writer for w in workers if not self._missing(task, w)]
         unfilled = [writer for writer in complete if writer in self._unfilled]
-        unfilled.sort(key=lambda w: -self._unfilled[w])
+        # The caller has all inputs, so it can leave others the tasks that they have.
+        caller = None if self._is_for_now else self._scheduler.caller_of(record)
+        unfilled.sort(key=lambda w: (self._workers[w] is caller, -self._unfilled[w]))
         for writer in unfilled:
             if self._would_run(self._workers[writer], task.record):
                 self._claim(self._workers[writer], task.record)

@@ -23,6 +23,7 @@ from records.checks import mapping, real, sequence, string
 from records.keys import hash64
 from records.record import Detail, Record
 from records.series import series_of
+from records.tickets import read_ticket
 
 SHORTEST_S = 0.25  # jobs with only shorter runs measure mostly the cost of starting
 START_S = 0.01  # that cost, of each run
@@ -55,6 +56,9 @@ def _line_of(record: Record) -> str:
     """Return what the jobs of one command line share, whatever their values."""
     if series_of(record):
         return series_of(record)
+    line = read_ticket(record.needs.ticket).line
+    if line:
+        return line
     own = set(_WORD.findall(record.value[:200]))
     words = [word for word in _WORD.findall(record.command[:1000]) if word not in own]
     return str(hash64(" ".join(words)))

@@ -95,14 +95,15 @@ def cold_start(pairing: Pairing, has_run_command: bool) -> list[StepCost]:
         return [] if pairing.choice.way is Way.PLAIN else [VIEW]
     if not lacks_programs(pairing):
         return [VIEW, SAME_PROGRAMS]
-    packed = sum(
-        [pack.size for pack in pairing.context.traces.packs_of(pairing.record)]
+    context = pairing.context
+    packs = (
+        File("", digest, size, 0)
+        for size, digest in context.traces.packs_of(pairing.record)
     )
+    packed = sum([context.inventory.travel(pack).size for pack in packs])
     if not packed:
         return [VIEW, SAME_PROGRAMS if has_run_command else UNKNOWN_PROGRAMS]
-    absent = (
-        0 if has_run_command else sum([file.size for file in absent_packs(pairing)])
-    )
+    absent = 0 if has_run_command else input_bytes(pairing, absent_packs(pairing))
     return [VIEW, transfer(absent), StepCost(processor_s=packed * PACKED_BYTE_S)]
 
 

@@ -5,10 +5,10 @@ Spare copies of inputs and a trace of programs take time from the job's tasks. S
 1. A short job for which its caller needs the processor gets neither.
 2. One spare copy is made, if another machine could run the task.
 3. Any other copy must be *cheap*, or use only idle machines.
-4. While a job is *attended*, its trace has a budget, it gets spare copies only if they
-   take a few minutes, and the other machines start their first tasks before those fill
-   the links. That is while a map waits for it on a machine that works, and nothing
-   suggests that the user is leaving.
+4. While a job is *attended*, its trace and its spare copies have a budget, and the
+   other machines start their first tasks before those fill the links. That is while a
+   map waits for it on a machine that works, and nothing suggests that the user is
+   leaving.
 
 None of this limits seven-field tasks, or an add that waits for its copies (D10).
 """
@@ -24,7 +24,7 @@ from cluster.scheduling.timing.end_times import LONG_S, EndTimes, is_movable
 from cluster.scheduling.timing.spare_room import SpareRoom
 from records.record import Record
 
-CHEAP_SHARE, TRACE_SHARE = 0.01, 0.02  # of a job's time, on each machine
+CHEAP_SHARE, ATTENDED_SHARE = 0.01, 0.02  # of a job's time, on each machine
 ATTENDED_S = 300.0  # Copies that take longer slow a job down, and nobody awaits them.
 TRACED_BYTE_S = 7e-8  # of processor time at each end, for a byte of a program
 
@@ -55,7 +55,8 @@ class Precautions:
         if caller is None or not self.is_attended(record, now):
             return NEVER
         pace = max(map(self._pace, (worker, caller)))
-        return TRACE_SHARE * self._times.length_s(record, now) / (TRACED_BYTE_S * pace)
+        budget_s = ATTENDED_SHARE * self._times.length_s(record, now)
+        return budget_s / (TRACED_BYTE_S * pace)
 
     def wants_copy(self, record: Record, now: float) -> bool:
         """Return whether a task's inputs should get a spare copy now."""
@@ -103,7 +104,11 @@ class Precautions:
         bytes_s = max(caller.rates.values(), default=move_costs.USUAL_BYTES_S)
         size = self._room.of(record, now).uncopied_bytes
         left_s = self._times.left_s(record, now)
-        return size < bytes_s * (min(left_s, ATTENDED_S) if is_attended else left_s)
+        if not is_attended:
+            return size < bytes_s * left_s
+        cost_s = size * move_costs.BYTE_S * self._pace(caller)
+        is_soon = size < bytes_s * min(left_s, ATTENDED_S)
+        return is_soon and cost_s <= ATTENDED_SHARE * left_s
 
     def is_cheap(self, record: Record, worker: Worker, now: float) -> bool:
         """Return whether a busy machine may get and pass on all of a job's inputs."""

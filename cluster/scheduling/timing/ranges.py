@@ -12,7 +12,8 @@ its task stays out of ranges, so that a task which crashes its node is still fou
 
 A range has RANGE_S of work, and is late after twice as long. On a machine that is
 several times slower than the caller's, both times are stretched: it would otherwise get
-single tasks, each of which costs the caller nearly as much as running it.
+single tasks, each of which costs the caller nearly as much as running it. They are also
+stretched as a job goes on, since its user then cares more for its end than for news.
 
 A worker gets one task of a job at first, then up to GROWTH times as many as it has
 finished. Towards the end the ranges shrink, so that all workers finish together (D22):
@@ -35,7 +36,8 @@ BETWEEN_S = 0.001  # from the end of a task to the start of the next
 NEWS_WEIGHT = 0.1  # of the latest run, in the mean
 RETURNS_MAX = 3  # a task with this many runs stays out of ranges
 JOBS_MAX = 8  # jobs for which each worker keeps a RangeHistory
-STRETCH_MIN, STRETCH_MAX = 2.0, 4.0
+STRETCH_MAX = 4
+DONE_SHARE = 1.0  # of what a worker has done for a job, which its next range may take
 
 
 def may_join(record: Record) -> bool:
@@ -75,12 +77,17 @@ def note_end(worker: Worker, record: Record, run: Run) -> None:
 
 def work_s(pairing: Pairing) -> float:
     """Return how long a worker's ranges of a task's job should take."""
-    caller = pairing.context.caller_of(pairing.record)
-    pace = pairing.context.speeds.pace
-    if caller is None or caller is pairing.worker:
-        return RANGE_S
-    ratio = pace(pairing.worker.name, pairing.now) / pace(caller.name, pairing.now)
-    return RANGE_S * (min(int(ratio), STRETCH_MAX) if ratio >= STRETCH_MIN else 1)
+    record = pairing.record
+    history = pairing.worker.range_histories.get(record.label, RangeHistory())
+    stretch = history.ended * history.mean_s * DONE_SHARE / RANGE_S
+    if record.needs.timeout:
+        stretch = min(stretch, record.needs.timeout / (2 * LATE * RANGE_S))
+    caller = pairing.context.caller_of(record)
+    if caller is not None and caller is not pairing.worker:
+        pace = pairing.context.speeds.pace
+        ratio = pace(pairing.worker.name, pairing.now) / pace(caller.name, pairing.now)
+        stretch = max(stretch, ratio)
+    return RANGE_S * max(min(int(stretch), STRETCH_MAX), 1)
 
 
 def length_for(pairing: Pairing) -> int:

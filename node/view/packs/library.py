@@ -13,7 +13,7 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 from functools import lru_cache, partial
-from typing import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Callable, Iterator, Mapping, Sequence
 
 from leoronic.shared.file_status import is_undisturbed
 from node.contents.cached_packs import PACK, CachedPacks
@@ -38,6 +38,7 @@ from node.view.packs.usages import Usage
 from node.view.trace_file import read_table
 from records.checks import DIGEST, sequence
 from records.compat import NamedTuple
+from records.estimates import Estimate
 from records.record import Content
 
 USAGES_MAX = 200  # that are remembered
@@ -47,6 +48,8 @@ PACKS_MAX = 6  # of one usage; then all but the first are merged
 URGENT_S = 15.0  # for which an add waits with its later inputs
 PAGE_SETS_MIN = 4  # fewer are fetched when they are needed
 WASTE_SHARE, WASTE_BYTES = 0.1, 1 << 19  # a pack with more of both unused is replaced
+PLAIN_SHARE = 0.5  # and so is one with more of it uncompressed
+PACKED_SHARE = 0.4  # of their size, which programs usually have once compressed
 
 
 class PackPlan(NamedTuple):
@@ -106,8 +109,9 @@ class PackLibrary:
     ) -> PackPlan:
         """Return the packs for a job, and make what they lack. Raises OSError.
 
-        With `is_idle`, no job is waiting. Packs with much that is unused are then
-        replaced too, and the work is given up as soon as the machine has other work.
+        With `is_idle`, no job is waiting. Packs with much that is unused or not
+        compressed are then replaced too, and the work is given up as soon as the
+        machine has other work.
         """
         with self._locks.held(usage.key):
             known, packs = self.recall(usage.key)
@@ -127,7 +131,8 @@ class PackLibrary:
             if _is_worth_a_pack(lacking) and self._contents.has_spare_room():
                 recent = self._cached_packs.packs()[:PACKS_MAX]
                 for masks in _by_owner(lacking, source.scope):
-                    pack = _pack_of(masks, judge, map(self._contents.path, recent))
+                    writer = PackWriter(map(self._contents.path, recent), not is_idle)
+                    pack = _pack_of(masks, judge, writer)
                     kept.append(self._store(pack, masks, is_idle))
             self._remember(usage.key, known, kept)
             self._cached_packs.note(PACK, kept)
@@ -184,7 +189,11 @@ class PackLibrary:
                 if is_idle is not None and not is_idle():
                     raise InterruptedError("the machine has other work")
                 part.write(piece)
-            return self._contents.adopt(part.path, part.close(), is_fresh=False)
+            digest = self._contents.adopt(part.path, part.close(), is_fresh=False)
+        if is_idle is None:
+            size = min(round(PACKED_SHARE * size), part.size)
+            self._contents.on_estimated(digest, (Estimate(size, ""),))
+        return digest
 
 
 def _judge(source: FileSource, path: str) -> FileRow | None:
@@ -224,7 +233,7 @@ def _by_owner(masks: Mapping[str, int], scope: Scope) -> Iterator[dict[str, int]
 def _is_wasteful(
     table: Sequence[PackedFile], wanted: Mapping[str, int], is_strict: bool
 ) -> bool:
-    total = waste = 0
+    total = waste = plain = 0
     for file in table:
         for page_set in file.page_sets:
             used = wanted.get(file.path, 0) >> page_set.number * CHUNK_PAGES
@@ -232,16 +241,16 @@ def _is_wasteful(
                 page_set.size * count(page_set.mask & ~used) // count(page_set.mask)
             )
             total += page_set.size
+            if page_set.size > PAGE_BYTES * count(page_set.mask):
+                plain += page_set.size
     is_much = waste > max(WASTE_SHARE * total, WASTE_BYTES)
+    is_much |= plain > max(PLAIN_SHARE * total, WASTE_BYTES)
     return waste == total or (is_strict and is_much)
 
 
 def _pack_of(
-    masks: Mapping[str, int],
-    judge: Callable[[str], FileRow | None],
-    earlier: Iterable[str],
+    masks: Mapping[str, int], judge: Callable[[str], FileRow | None], writer: PackWriter
 ) -> Iterator[bytes]:
-    writer = PackWriter(earlier)
     for path, mask in sorted(masks.items()):
         row = judge(path)
         if row is not None and mask:

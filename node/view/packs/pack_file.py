@@ -2,7 +2,7 @@
 
     page sets | table (compressed JSON) | length of the table
 
-A *page set* is some pages of one chunk, compressed. The table has its hash, so a
+A *page set* is some pages of one chunk, as a zlib stream. The table has its hash, so a
 machine with the same system file needs only the table.
 """
 
@@ -55,9 +55,13 @@ class PackWriter:
 
     Most programs share their libraries, and compressing is most of the work. So a page
     set with the same hash in one of the `earlier` packs is copied from there.
+
+    A pack that `is_awaited` compresses no others. Its transfer does that while the link
+    is busy, as far as the processor keeps up (node/transfer/packing.py).
     """
 
-    def __init__(self, earlier: Iterable[str]) -> None:
+    def __init__(self, earlier: Iterable[str], is_awaited: bool = False) -> None:
+        self._level = 0 if is_awaited else 1
         self._table: list[PackedFile] = []
         self._size = 0
         self._earlier: dict[str, tuple[PageSet, str]] = {}  # by hash, with its pack
@@ -89,8 +93,8 @@ class PackWriter:
 
     def _compressed(self, pages: bytes, summary: str) -> bytes:
         data = _stored(*self._earlier[summary]) if summary in self._earlier else b""
-        is_intact = data and chunk_cache.inflate(data) == pages
-        return data if is_intact else zlib.compress(pages, 1)
+        is_usable = 0 < len(data) < len(pages) and chunk_cache.inflate(data) == pages
+        return data if is_usable else zlib.compress(pages, self._level)
 
     def end(self) -> bytes:
         """Return what follows the page sets."""

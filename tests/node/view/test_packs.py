@@ -199,6 +199,18 @@ def test_a_wasteful_pack_is_replaced_only_while_the_machine_stays_idle(caller):
     assert small.size < large.size / 10 and list(caller.packs()) == [small]
 
 
+def test_an_awaited_pack_is_compressed_only_once_the_machine_is_idle(caller):
+    library, seen = PackLibrary(caller.state, caller.contents), Footprint(is_exact=True)
+    caller.library.write_bytes(os.urandom(SIZE // 2).hex().encode())
+    seen.add(str(caller.library), SIZE, span(0, SIZE))
+    library.learn(USAGE.key, seen)
+    (plain,) = caller.packs()
+    check_reads(caller.mirror([plain]), caller.library)
+    (small,) = library.plan(USAGE, caller.source, lambda: True).tables
+    assert small.size < 0.7 * SIZE < plain.size and not caller.asked
+    assert list(library.plan(USAGE, caller.source, lambda: True).tables) == [small]
+
+
 def test_unknown_programs_are_guessed_and_a_twin_needs_only_the_table(caller):
     bash, mirror = os.path.realpath("/bin/bash"), caller.mirror(())
     assert {bash, os.path.realpath("/bin/cat")} < caller.packed()
@@ -263,8 +275,10 @@ def test_only_the_latest_traces_and_those_of_unfinished_jobs_stay(caller):
 
 @pytest.mark.parametrize("is_damaged", [False, True])
 def test_pages_that_another_pack_has_are_not_compressed_again(caller, is_damaged):
+    caller.library.write_bytes(os.urandom(SIZE // 2).hex().encode().ljust(SIZE))
     caller.learn(caller.library)
-    (earlier,) = caller.packs()
+    library = PackLibrary(caller.state, caller.contents)
+    (earlier,) = library.plan(USAGE, caller.source, lambda: True).tables
     if is_damaged:
         os.chmod(caller.contents.path(earlier.digest), 0o600)
         with open(caller.contents.path(earlier.digest), "r+b") as file:
