@@ -11,7 +11,16 @@ state that woke it and costs no extra turn of the loop.
 
 from __future__ import annotations
 
-from typing import Callable, Coroutine, Generator, Generic, TypeVar, cast
+from typing import (
+    Awaitable,
+    Callable,
+    Coroutine,
+    Generator,
+    Generic,
+    Sequence,
+    TypeVar,
+    cast,
+)
 
 NEVER = float("inf")  # a deadline that does not expire
 
@@ -141,6 +150,21 @@ def spawn(coroutine: Coroutine[object, None, object]) -> Activity:
     activity = Activity(coroutine)
     activity._advance()
     return activity
+
+
+async def gather(works: Sequence[Awaitable[T]]) -> list[T]:
+    """Await several things side by side. They go on even if this is cancelled."""
+
+    async def run(work: Awaitable[T], done: LoopFuture[T]) -> None:
+        try:
+            done.resolve(await work)
+        except Exception as error:
+            done.fail(error)
+
+    outcomes: list[LoopFuture[T]] = [LoopFuture() for _ in works]
+    for each in zip(works, outcomes):
+        spawn(run(*each))
+    return [await outcome for outcome in outcomes]
 
 
 class Event:

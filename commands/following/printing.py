@@ -519,6 +519,8 @@ async def _read_stored(
     """Return a piece of a finished output. It is copied here first, if it fits."""
     role = call.role
     size, digest = content
+    if digest in call.outputs_at_hand:
+        return call.outputs_at_hand[digest][offset:]
     contents = role.store.contents
     disk = role.store.disk
     if size > SMALL_BYTES and digest not in contents.held:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import deque
 from contextlib import suppress
-from itertools import repeat
+from itertools import chain, islice, repeat
 from typing import Iterable, Sequence
 
 from cluster.awaited_outputs import OutputReader
@@ -28,6 +28,7 @@ DELAY_S = 0.05  # an output that is printed within this time needs no copy
 ANSWER_S = 1.0  # for another comrade to answer from its memory
 LAG_S = 5.0  # for a change to arrive that another comrade has (D3)
 BATCH_TASKS = 500  # unpacked between two checkpoints
+AHEAD_TASKS, AHEAD_BYTES = 200, 1 << 20  # of small outputs that are read at once
 ASKED_MAX = 5000  # keys in one request, which must fit a frame
 
 
@@ -49,6 +50,7 @@ class UnreadOutputs:
         self._is_copying = self._is_evicting = self._has_printed = False
         self._copied: dict[str, int] = {}  # bytes by task, until they are printed
         self._copied_bytes = 0
+        self._asked: set[str] = set()  # digests, by the latest `read_ahead`
         self._has_streams = bool(streams)
 
     async def expect(self, records: TaskList) -> None:
@@ -61,6 +63,22 @@ class UnreadOutputs:
             self._reader.note(newest(self._call.core, record))
             if number % BATCH_TASKS == 0:
                 await self._call.checkpoint()
+
+    async def read_ahead(self, record: Record) -> None:
+        """Before a task is printed: read its small outputs along with the next ones."""
+        call = self._call
+        own = self._reader.outputs.get(record.key, ())
+        if all(c.digest in self._asked for c in own if c.size <= SMALL_BYTES):
+            return
+        later = islice(self._reader.outputs.values(), AHEAD_TASKS)
+        digests = []
+        room = AHEAD_BYTES
+        for size, digest in chain(own, *later):
+            if size <= min(SMALL_BYTES, room):
+                digests.append(digest)
+                room -= size
+        self._asked = set(digests)
+        call.outputs_at_hand = await call.role.store.outputs(digests)
 
     def __enter__(self) -> UnreadOutputs:
         self._call.core.readers.active.add(self._reader)

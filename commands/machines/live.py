@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Awaitable, Callable, Iterable, Mapping, TypeVar
 
 from commands.port.call import Call
-from node.futures import LoopFuture, spawn
+from node.futures import gather
 from node.links.services import Service
 
 NODES_ASKED_MAX = 64
@@ -19,17 +19,7 @@ async def on_each(
     nodes: list[str], work: Callable[[str], Awaitable[T]]
 ) -> dict[str, T]:
     """Do some work for all nodes at the same time, and return each result."""
-    results: dict[str, LoopFuture[T]] = {node_id: LoopFuture() for node_id in nodes}
-
-    async def run(node_id: str) -> None:
-        try:
-            results[node_id].resolve(await work(node_id))
-        except Exception as error:
-            results[node_id].fail(error)
-
-    for node_id in nodes:
-        spawn(run(node_id))
-    return {node_id: await result for node_id, result in results.items()}
+    return dict(zip(nodes, await gather(list(map(work, nodes)))))
 
 
 async def ask_nodes(

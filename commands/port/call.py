@@ -104,6 +104,7 @@ class Call:
         self.bookmark = Bookmark()
         self.terms = SHELL_TERMS  # in which its messages give advice
         self.tags_lines = False  # --tag, for the outputs of tasks that it prints
+        self.outputs_at_hand: dict[str, bytes] = {}  # by digest; see UnreadOutputs
         self._respeller = self.caller.respeller
         self._outbox = channel.outbox
         self._detach = channel.detach

@@ -14,9 +14,11 @@ from commands.port.errors import Refused
 from commands.tasks.redelivery import deliver_again
 from node.contents.delivery_notes import DELIVERED
 from node.delivery.delivery import DeliveryStatus
-from records.record import Record, State
+from node.futures import gather
+from records.record import SMALL_BYTES, Record, State
 
 STOPPING_S = 15.0  # a deleted task has stopped by then, if its node is alive
+TOGETHER_MAX, GROWTH = 64, 1 / 8  # of small results; and their share of those so far
 
 
 async def get(call: Call) -> int:
@@ -32,13 +34,18 @@ async def get(call: Call) -> int:
     delivered = await _deliver_waiting(call, chosen, directory)
     fetched = len(delivered)
     failed = 0
+    group: list[Record] = []
     for number, record in enumerate(chosen, 1):
         call.progress(f"fetching the files of task {number} of {len(chosen)}")
         record = await _settled(call, record, directory)
         await call.checkpoint()
         if record.result_manifest()[1] and record.key not in delivered:
             fetched += 1
-            failed += not await _fetch(call, record, directory)
+            group.append(record)
+            if _is_large(record) or len(group) >= min(fetched * GROWTH, TOGETHER_MAX):
+                failed += await _fetch_together(call, group, directory)
+                group = []
+    failed += await _fetch_together(call, group, directory)
     if not fetched:
         raise Refused(f"{reasons.ending(chosen[0])}, and has left no files")
     return 1 if failed else 0
@@ -67,6 +74,17 @@ async def _settled(call: Call, record: Record, directory: str) -> Record:
             await call.wait_for_change(core.now + STOPPING_S)
         else:
             return record
+
+
+def _is_large(record: Record) -> bool:
+    results = record.runs[record.telling_run() or ""].results
+    return sum(content.size for content in results) > SMALL_BYTES
+
+
+async def _fetch_together(call: Call, group: list[Record], directory: str) -> int:
+    """Fetch some tasks' files, which then share their syncs; count the failures."""
+    outcomes = await gather([_fetch(call, record, directory) for record in group])
+    return outcomes.count(False)
 
 
 async def _fetch(call: Call, record: Record, directory: str) -> bool:

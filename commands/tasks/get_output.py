@@ -158,6 +158,7 @@ async def _print_all_so_far(call: Call, records: TaskList, streams: Streams) -> 
                 if record.key in behind and record.living():
                     what = f"{title(record)} has ended, but this node has not heard how"
                     raise Refused(f"{what}. Try again later")
+                await reading.read_ahead(record)
                 gaps.note(record, await printing.print_so_far(call, record, streams))
                 reading.on_printed(record)
                 await call.checkpoint()

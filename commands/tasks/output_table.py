@@ -77,6 +77,7 @@ class OutputTable:
             await self._write(form.start)
             for index, record in enumerate(records):
                 record = newest(core, record)
+                await reading.read_ahead(record)
                 start = form.before_output(row_of(core, record))
                 await self._write((form.between if index else "") + start)
                 gaps.note(record, await self._write_output(record))

@@ -273,3 +273,13 @@ def test_a_step_after_a_long_delivered_job_takes_only_the_files_at_home(caller):
         leoronic_run --after first 'cat 7.a'
     """)
     assert out == f"{PASSED_ON_MAX}\n7\n"
+
+
+@in_ways(Way.PLAIN, Way.LOCAL)
+def test_get_and_logs_have_all_of_a_long_job_in_order(caller):
+    out = caller.check("""
+        seq 250 | leoronic_map --name long 'echo {} | tee {}.a' >/dev/null
+        leoronic_get long ../again; diff -r . ../again
+        leoronic_get_output long; leoronic_get_output --csv long | sed 1d | wc -l
+    """)
+    assert out.split() == [*map(str, range(1, 251)), "250"]
