@@ -191,7 +191,8 @@ class Core(Node):
         return (
             self._versions == self._current_versions()
             and self._is_busy()
-            and not (is_awaited or self.executor.changed or self.ghosts)
+            and not (is_awaited or self.ghosts)
+            and not (self.executor.changed or self.executor.unshared)
             and self.executor.offer.items() <= self.members.facts.items()
         )
 

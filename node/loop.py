@@ -34,6 +34,7 @@ SELECT_S_MAX = 1e6  # select() rejects much longer timeouts
 RETRY_S = 0.1  # after a turn failed halfway, or a thread could not be started
 BUSY_S = 0.5  # in a turn that takes longer, `on_busy` is called this often
 STOP_S = 1.9  # a node exits within 2 s of a signal
+SPARE_S = 0.5  # for which the threads of `in_thread` await further work
 CLOSE_S = 0.5  # a hanging disk delays the exit by no more than this
 CLOCK_BOOTTIME = 7  # Pythons built for old systems, such as conda's, lack the name
 
@@ -123,6 +124,7 @@ class Loop:
         self._selector = selectors.DefaultSelector()
         self._watched: dict[int, tuple[OnReady, OnReady | None]] = {}  # by descriptor
         self._soon: SimpleQueue[OnReady] = SimpleQueue()
+        self._spare: list[Thread] = []  # Starting a thread costs more than most work.
         self._wake_in, self._wake_out = socket.socketpair()
         self._wake_out.setblocking(False)
         self.watch(self._wake_in.fileno(), self._call_pending)
@@ -223,13 +225,22 @@ class Loop:
         return future
 
     def _start_thread(self, work: OnReady, then: Then) -> None:
-        thread = self.thread()
+        thread = self._spare.pop() if self._spare else self.thread()
+
+        def on_done(*outcome: object) -> None:
+            self._spare.append(thread)
+            self.timers.setdefault(self._end_spare, self.clock() + SPARE_S)
+            then(*outcome)
+
         try:
-            thread.do(work, then)
+            thread.do(work, on_done)
         except RuntimeError:  # Tasks have reached the user's process limit.
             retry = partial(self._start_thread, work, then)
             self.timers[retry] = self.clock() + RETRY_S
-        thread.close(0)
+
+    def _end_spare(self) -> None:
+        while self._spare:
+            self._spare.pop().close(0)
 
     def sleep(self, seconds: float) -> LoopFuture[None]:
         """Wait for some time: `await loop.sleep(2)`."""

@@ -5,7 +5,10 @@ Pure (D6). docs/developers/queue.md lists the numbered rules that comments cite.
 
 from __future__ import annotations
 
+from collections import deque
 from enum import Enum, IntEnum
+from itertools import repeat
+from operator import attrgetter
 from typing import Sequence
 
 from records.compat import NamedTuple, TypedDict
@@ -427,8 +430,8 @@ class Record:
     def copy(self) -> Record:
         """Return an equal record. They share `runs`, which is only ever replaced."""
         local_copy = Record.__new__(Record)
-        for name in Record.__slots__:
-            setattr(local_copy, name, getattr(self, name))
+        # A plain loop would take a twentieth of a short task's cost.
+        deque(map(setattr, repeat(local_copy), Record.__slots__, _all_fields(self)), 0)
         return local_copy
 
     @property
@@ -652,6 +655,9 @@ class Record:
         if len(self.runs) < LOSSES_ALONE:
             return False
         return len(self.attempts(Phase.LOST)) >= LOSSES_ALONE
+
+
+_all_fields = attrgetter(*Record.__slots__)
 
 
 def derive(record: Record) -> State:

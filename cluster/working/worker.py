@@ -143,6 +143,8 @@ class RunKeeper:
         self.is_stopping = False
         self.hindrance = ""  # why the grants received so far must not start
         self.changed: set[str] = set()  # tasks for the next `look`
+        # Tasks whose grants have yet to reach another comrade, and if they are routine.
+        self.unshared: dict[str, bool] = {}
         self.is_measured = False  # Until then, it offers no disk space.
         self.check_at = 0.0  # when the last measurement of this machine expires
         # A resource and an index -> the last run that had it.
@@ -218,8 +220,7 @@ class RunKeeper:
         records = self._queue.records
         for digest in self.files.intersection(self._lacked):
             self.stop_awaiting(digest)
-        keys = sorted(self.changed)
-        self.changed = set()
+        keys = self._take_due()
         gone = {key for key in keys if key not in records}
         for record in filter(None, map(records.get, keys)):
             for run_key, run in sorted(record.runs.items()):
@@ -235,6 +236,18 @@ class RunKeeper:
             for run_key in self._giving_way():
                 self.kill(run_key, rival_runs.WITHDRAWN, 0.0)
         self.hindrance = HANDED_BACK if self.is_stopping else ""
+
+    def _take_due(self) -> list[str]:
+        """Return the tasks that have changed, or whose grants need wait no longer."""
+        is_closed = self.offer["paused"] or self.offer["stuck"] or self.hindrance
+        for key, is_routine in self.unshared.items():
+            if is_closed or self._is_shared(key, is_routine):
+                self.changed.add(key)
+        keys = sorted(self.changed)
+        self.changed = set()
+        for key in keys:
+            self.unshared.pop(key, None)
+        return keys
 
     def stop_awaiting(self, digest: str) -> None:
         """Forget that an input was missing: it has arrived, or is not needed."""
@@ -283,8 +296,10 @@ class RunKeeper:
             self._advance(record.key, run_key, Phase.RETURNED, why=why)
         elif self._awaits_disk(record, run_key):
             self.changed.add(record.key)
-        elif lacked or (leader == self.writer and self._awaits_peer(record)):
+        elif lacked:
             self.changed.add(record.key)
+        elif leader == self.writer and self._awaits_peer(record):
+            self.unshared[record.key] = self.is_routine(record)
         elif not is_follower and self._displaces(record, copies):
             self.changed.add(record.key)
         else:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import glob
 import os
 import time
+from contextlib import suppress
 from typing import Iterable, Iterator, Mapping, Sequence
 
 from commands.bash.mentions import Extent, Mention
@@ -233,13 +234,19 @@ def record_ends(site: WorkSite, fields: Json) -> Json:
     """A remote function: complete the receipts of tasks that delivered nothing."""
     directory, endings = fields
     disk = DiskLooks(real_path(directory), store_at(site.receipts))
+    empty = []  # They need no further look at a disk, and so can share a transaction.
     for ending in endings:
         recorder = Recorder(disk, site.contents, RunEnding(*ending))
         if recorder.is_promised:
             recorder.classify({})
-            recorder.finish()
             if recorder.results:
+                recorder.finish()
                 disk.store.sync()
+            else:
+                empty.append(recorder)
+    with suppress(OSError), disk.store.together():  # Their tasks would run again.
+        for recorder in empty:
+            recorder.finish()
 
 
 def remove_receipts(site: WorkSite, keeps_unfinished: Json) -> Json:

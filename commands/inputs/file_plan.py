@@ -78,6 +78,7 @@ class FilePlan:
         self.portion = range(0)  # of those
         self.small_files: set[str] = set()
         self.nearby: set[str] = set()  # those of them that are files
+        self._folders_nearby: set[str] = set()  # A view shows them without a copy.
         self._has_small_files = False
         self._was_large = False  # in an earlier portion
         self._earlier_bytes = 0  # of the own files in earlier portions
@@ -122,6 +123,8 @@ class FilePlan:
             self.small_files = self._shared.paths.keys() - named
             full = self._tree.full
             self.nearby = {p for p in self.small_files if os.path.isfile(full(p))}
+            others = self.small_files - self.nearby
+            self._folders_nearby = {p for p in others if not os.path.islink(full(p))}
 
     @property
     def unnamed(self) -> set[str]:
@@ -257,7 +260,7 @@ class FilePlan:
         snapshot = Snapshot(
             site.contents, tree.top, tree.followed, self.small_files, reach
         )
-        snapshot.unnamed = self.unnamed
+        snapshot.unnamed = self.unnamed and self.unnamed | self._folders_nearby
         snapshot.is_step = self._request.has_after
         if self.unnamed:
             snapshot.key = signing_key(site.state)

@@ -16,15 +16,13 @@ from node.kernel.resources import read_kernel_file
 # A struct flock for reading a whole file. All but its first field is zero, so its
 # layout, which differs between architectures, does not matter.
 FOR_READING = struct.pack("h62x", fcntl.F_RDLCK)
+PAGE_BYTES_MIN = 512  # of a database, which consists of whole pages
 
 
-def is_locked_for_writing(path: str, status: os.stat_result, ours: bytes) -> bool:
-    """Return whether a path has an exclusive flock or POSIX lock. Raises OSError.
-
-    `ours` comes from `own_locks`. Closing any descriptor of those would release them.
-    """
+def is_locked_for_writing(path: str, status: os.stat_result) -> bool:
+    """Return whether a path has an exclusive flock or POSIX lock. Raises OSError."""
     is_plain = stat.S_ISREG(status.st_mode) or stat.S_ISDIR(status.st_mode)
-    if not is_plain or b":%d " % status.st_ino in ours:
+    if not is_plain or _has_own_lock(path, status):
         return False
     fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK)
     try:
@@ -43,11 +41,17 @@ def _excludes_readers(fd: int) -> bool:
     return bool(kind != fcntl.F_UNLCK)
 
 
-def own_locks() -> bytes:
-    """Return the kernel's notes on the files on which this process has POSIX locks."""
+def _has_own_lock(path: str, status: os.stat_result) -> bool:
+    """Return whether closing a descriptor of a file would release this process's lock.
+
+    Only SQLite takes such locks here, so most files need no search.
+    """
+    is_paged = stat.S_ISREG(status.st_mode) and not status.st_size % PAGE_BYTES_MIN
+    if not (is_paged or path.endswith("-shm")):
+        return False
     fds = filter(_is_file, os.listdir("/proc/self/fd"))
     notes = (read_kernel_file(f"/proc/self/fdinfo/{n}") for n in fds)
-    return b"".join(note for note in notes if b" POSIX " in note)
+    return any(b" POSIX " in note and b":%d " % status.st_ino in note for note in notes)
 
 
 def _is_file(fd: str) -> bool:

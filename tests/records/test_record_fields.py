@@ -20,7 +20,7 @@ FIELDS = {
     "race most units start data halt slip disks prog nested unsent keeper near",
     "Submitter": "id os use one req far size exe ln var rep view site at nested "
     "pool plain missed trace pkg above home paths unlisted usage tools cpu "
-    "only direct lean unkept stay setid seen rm out",
+    "only direct lean unkept stay setid seen rm out got",
     "Detail": "node at why original sealed breach printed inherits leads behind exit "
     "cause end took out err left large "
     "home borrowed cpu peak oom way caller trace safety budget "

@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from node.loop import SPARE_S
 from node.store import Store
 from roles.kept_copies import AGAIN_S_MAX, KeptCopies
 from tests.support.fakes.stream_network import Net
@@ -35,5 +36,6 @@ def test_a_copy_that_one_look_has_spared_goes_later(tmp_path, monkeypatch, obsta
     net.advance(AGAIN_S_MAX)
     assert len(looks) == 1 and digest in contents.held
     net.advance(AGAIN_S_MAX)
+    net.advance(SPARE_S)
     assert not contents.held and not net.timers
     store.close(30)

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Mapping
 
 from node.kernel import listeners
-from node.kernel.file_locks import is_locked_for_writing, own_locks
+from node.kernel.file_locks import is_locked_for_writing
 from node.kernel.mounts import boot_id
 from node.view import entries
 from node.view.places import child_of
@@ -39,12 +39,11 @@ def has_server(request: Mapping[str, object]) -> bool:
 def first_locked(request: Mapping[str, object]) -> str:
     """Return the first of a request's names that is locked for writing, or ''."""
     folder = entries.parse_absolute(request["path"])
-    ours = own_locks()
     for name in map(string, sequence(request["names"])):
         path = child_of(folder, name)
         with suppress(OSError):
             status = os.stat(path)
             is_own = request["own"] == f"{boot_id()} {status.st_dev}:{status.st_ino}"
-            if not is_own and is_locked_for_writing(path, status, ours):
+            if not is_own and is_locked_for_writing(path, status):
                 return name
     return ""

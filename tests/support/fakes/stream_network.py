@@ -20,6 +20,7 @@ class Net(Loop):
         self.drop = ""  # the kind of frame that is lost
         self.working = 0  # threads that are not waiting for this loop
         self.timers, self.logged, self._soon = {}, [], SimpleQueue()
+        self._spare = []
         self.call_soon, self.log = self._soon.put, self.logged.append
         self.clock = lambda: self.now
         monkeypatch.setattr(streams, "clock", self.clock)
