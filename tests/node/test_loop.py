@@ -31,6 +31,21 @@ def test_a_job_waits_for_no_other_and_starts_once_a_thread_can_be_created(monkey
     release.set()
 
 
+def test_a_spare_thread_is_used_again_and_then_ends_and_leaves_no_timer():
+    loop, threads = Loop(lambda: None, print), []
+    for _ in range(2):
+        answer = loop.in_thread(threading.current_thread)
+        while not answer.is_done:
+            loop.turn()
+        threads.append(answer.result())
+        loop.timers = dict.fromkeys(loop.timers, clock() + 3600)
+    assert threads[0] is threads[1]
+    loop.timers = dict.fromkeys(loop.timers, 0.0)
+    loop.turn(0.0)
+    threads[0].join(60)
+    assert not threads[0].is_alive() and not loop.timers
+
+
 def test_a_timer_fires_once_and_can_be_moved_and_cancelled():
     loop, calls = Loop(lambda: None, print), []
     early, late, never = (lambda: calls.append(1)), (lambda: calls.append(2)), print

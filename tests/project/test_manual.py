@@ -166,10 +166,10 @@ def test_the_readme_starts_with_two_commands_and_then_the_original_interface():
 def test_the_readmes_speeds_are_those_of_the_page_on_performance():
     table = PAGES["docs/performance.md"].split("\n## ")[1].split("\n\n")[2]
     rows = [line.split("|") for line in table.splitlines()[2:]]
-    speeds = [f"{row[3].split()[0]} | {row[4].split()[0]} |" for row in rows]
-    assert len(speeds) == 6
-    for short, long in zip(speeds[::2], speeds[1::2]):
-        assert f"| {long} {short}\n" in PAGES["README.md"]
+    compared = [row for row in rows if row[3].strip()]
+    times = [(row[1].split()[0], row[2].strip(), row[3].strip()) for row in compared]
+    shown = re.findall(r"(?m)^\| (\d+) .*\| (\d+) s \| (\d+) s \|$", PAGES["README.md"])
+    assert len(times) == 4 and shown == times
 
 
 def test_links_lead_somewhere():

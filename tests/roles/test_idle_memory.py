@@ -16,6 +16,7 @@ def test_caches_go_once_after_work_unless_a_task_runs(monkeypatch, running, drop
     monkeypatch.setattr(idle_memory, "QUIET_S", 0.0)
     queue = SimpleNamespace(version=0, counts=Counter({State.RUNNING: running}))
     loop, dropped = Loop(lambda: memory.follow(), pytest.fail), []
+    loop.in_thread = lambda work: work()  # A thread would end in any of the turns.
     memory = idle_memory.IdleMemory(loop, queue, lambda: dropped.append(True))
     loop.turn(0)
     assert not loop.timers

@@ -125,6 +125,7 @@ class OfflineComrade:
         self.files = SimpleNamespace(find=self.find)
         contents = ContentStore(self._state.name)
         self.store = SimpleNamespace(disk=self, contents=contents, release=bool)
+        self.store.outputs = self.small_outputs
         self.config = SimpleNamespace(
             view=False, program="/none", home=self._state.name, cookie_file="/none"
         )
@@ -162,6 +163,10 @@ class OfflineComrade:
 
     async def find(self, digest, size, node):
         return self.outputs.get(digest[0])
+
+    async def small_outputs(self, digests):
+        found = {digest: self.outputs.get(digest[0]) for digest in digests}
+        return {key: data for key, data in found.items() if isinstance(data, bytes)}
 
     async def ask_node(self, to, verb, patience=0.0, **args):
         """Answer as roles/machine.py does on the node that runs a task."""
