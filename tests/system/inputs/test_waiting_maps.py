@@ -72,3 +72,30 @@ def test_a_map_whose_user_may_leave_keeps_the_versions_of_its_add(caller):
     wait = "until leoronic_jobs | grep -q /4; do sleep 0.05; done"
     code, out, err = map_with_change(caller, f"{wait}; echo new >b", "--notify true")
     assert (code, out) == (0, sums(*files.values())), err
+
+
+def test_a_task_that_appends_to_its_own_input_does_so_once(caller):
+    files = library(caller.folder, "abcd", FILE_BYTES)
+    caller.check("leoronic_map 'echo more >>{}' -- a b c d")
+    now = [(caller.folder / name).read_bytes() for name in files]
+    assert now == [data + b"more\n" for data in files.values()]
+
+
+def test_a_link_and_a_second_name_give_the_bytes_of_their_file(caller):
+    files = library(caller.folder, "abcd", FILE_BYTES)
+    script = "ln -s a soft; ln b hard; leoronic_map 'md5sum <{}' -- soft hard a b c d"
+    code, out, err = caller.sh(script + " >out")
+    expected = sums(files["a"], files["b"], *files.values())
+    assert (code, (caller.folder / "out").read_text()) == (0, expected), err
+
+
+def test_editing_a_moved_result_does_not_change_what_get_returns(caller):
+    folder = caller.common_folder()
+    files = library(folder, "abcd", FILE_BYTES)
+    line = "leoronic_map --name edited '{ cat {}; echo; } >{}.out' -- a b c d"
+    caller.check(line, folder)
+    caller.check("for f in *.out; do echo x 1<>$f; done; mkdir again", folder)
+    code, _, err = caller.sh("leoronic_get edited again", folder)
+    got = {path.name: path.read_bytes() for path in (folder / "again").iterdir()}
+    assert all(data == files[name[0]] + b"\n" for name, data in got.items()), err
+    assert (code == 0) == (len(got) == len(files)), err
