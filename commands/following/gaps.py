@@ -62,6 +62,10 @@ class Gaps:
     def __bool__(self) -> bool:
         return bool(self._gaps)
 
+    def note_whole(self) -> None:
+        """Take the next task of the command, of which nothing is missing."""
+        self._position += 1
+
     def note(self, record: Record, missing: Sequence[OutputUnavailable]) -> None:
         """Take the next task of the command, with what is missing of it."""
         self._position += 1

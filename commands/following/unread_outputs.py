@@ -22,7 +22,7 @@ from node.disk import free_bytes
 from node.futures import spawn
 from node.links.services import Service
 from records.compat import NamedTuple
-from records.record import SMALL_BYTES, Content, Record
+from records.record import SMALL_BYTES, Content, Record, State
 
 DELAY_S = 0.05  # an output that is printed within this time needs no copy
 ANSWER_S = 1.0  # for another comrade to answer from its memory
@@ -64,10 +64,10 @@ class UnreadOutputs:
             if number % BATCH_TASKS == 0:
                 await self._call.checkpoint()
 
-    async def read_ahead(self, record: Record) -> None:
+    async def read_ahead(self, key: str) -> None:
         """Before a task is printed: read its small outputs along with the next ones."""
         call = self._call
-        own = self._reader.outputs.get(record.key, ())
+        own = self._reader.outputs.get(key, ())
         if all(c.digest in self._asked for c in own if c.size <= SMALL_BYTES):
             return
         later = islice(self._reader.outputs.values(), AHEAD_TASKS)
@@ -80,6 +80,15 @@ class UnreadOutputs:
         self._asked = set(digests)
         call.outputs_at_hand = await call.role.store.outputs(digests)
 
+    def of_success(self, key: str) -> bytes:
+        """Return what `read_ahead` has of a successful task's only stream, or b''."""
+        records = self._call.core.queue.records
+        outputs = self._reader.outputs.get(key)
+        if not (outputs and key in records and records.head(key)[2] is State.DONE):
+            return b""
+        ((_, digest),) = outputs
+        return self._call.outputs_at_hand.get(digest, b"")
+
     def __enter__(self) -> UnreadOutputs:
         self._call.core.readers.active.add(self._reader)
         return self
@@ -89,18 +98,18 @@ class UnreadOutputs:
         self._reader.unread.clear()
         self._reader.outputs.clear()
 
-    def on_printed(self, record: Record) -> None:
+    def on_printed(self, key: str) -> None:
         """Let a task's outputs go."""
-        self._reader.unread.pop(record.key, None)
-        outputs = self._reader.outputs.pop(record.key, ())
-        self._copied_bytes -= self._copied.pop(record.key, 0)
+        self._reader.unread.pop(key, None)
+        outputs = self._reader.outputs.pop(key, ())
+        self._copied_bytes -= self._copied.pop(key, 0)
         digests = {content.digest for content in outputs}
         store = self._call.role.store
         if store.contents.use.on_printed(digests):
             self._has_printed = True
             if not self._is_evicting:
                 spawn(self._evict_printed())
-        if digests and record.key not in self._call.core.queue.records:
+        if digests and key not in self._call.core.queue.records:
             store.release(digests)  # The sweep after its removal has spared them.
 
     async def _evict_printed(self) -> None:

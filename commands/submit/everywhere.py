@@ -63,7 +63,7 @@ async def _collect(call: Call, records: list[Record], problems: list[str]) -> in
                 problems += await _problems_of(call, record)
                 ended = call.core.queue.records.get(record.key, record)
                 gaps.note(ended, await _print_labelled(call, ended))
-                reading.on_printed(ended)
+                reading.on_printed(ended.key)
     except (Cancelled, Refused):  # The caller has left, or a task can never start.
         call.core.delete(keys)
         raise

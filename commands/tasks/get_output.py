@@ -53,6 +53,7 @@ async def get_output(call: Call) -> int:
     streams = (
         await _errors_of(call, records) if "stderr" in options else printing.STDOUT
     )
+    unusual = records
     if is_table:
         from commands.tasks.output_table import OutputTable
 
@@ -62,8 +63,9 @@ async def get_output(call: Call) -> int:
     elif "follow" in options:
         code = await _print_to_the_end(call, records, streams)
     else:
-        code = await _print_all_so_far(call, records, streams)
-    code = await _report_flaws(call, records, streams, "stderr" in options) or code
+        code, unusual = await _print_all_so_far(call, records, streams)
+    name = _name_of(call, records) if "stderr" not in options else ""
+    code = await _report_flaws(call, unusual, streams, name) or code
     if "stderr" in options and code == 0 and call.width:
         await _explain_silence(call, records)
     if is_whole and code == 0 and "stderr" not in options and not is_table:
@@ -72,9 +74,12 @@ async def get_output(call: Call) -> int:
 
 
 async def _report_flaws(
-    call: Call, records: TaskList, streams: Streams, shows_errors: bool
+    call: Call, records: TaskList, streams: Streams, name: str
 ) -> int:
-    """Name the outputs that have a gap, count the empty ones, and return the code."""
+    """Name the outputs that have a gap, and return the code.
+
+    With a `name` for the advice, also count the tasks that have printed only errors.
+    """
     code = only_errors = 0
     for record in records:
         record = printing.newest(call.core, record)
@@ -87,9 +92,9 @@ async def _report_flaws(
             call.err(f"the output of {title(record)} filled its node's disk: {lack}")
             code = 1
         await call.checkpoint()
-    if only_errors and not shows_errors:
+    if only_errors and name:
         what = f"{counted(only_errors)} wrote only to standard error"
-        call.err(f"{what}. See: leoronic_get_output --stderr {_name_of(call, records)}")
+        call.err(f"{what}. See: leoronic_get_output --stderr {name}")
     return code
 
 
@@ -147,21 +152,35 @@ async def _print_to_the_end(call: Call, records: TaskList, streams: Streams) -> 
     return 0
 
 
-async def _print_all_so_far(call: Call, records: TaskList, streams: Streams) -> int:
+async def _print_all_so_far(
+    call: Call, records: TaskList, streams: Streams
+) -> tuple[int, TaskList]:
+    """Return the exit code, and the tasks whose outputs may have flaws.
+
+    Unpacking a record takes longer than printing a small output, so that is avoided.
+    """
     gaps = Gaps()
+    unusual = lookup.listing(call)
     with UnreadOutputs(call, streams) as reading:
         await reading.expect(records)
         behind = await catch_up(call, records.keys)
         try:
-            for record in records:
-                record = printing.newest(call.core, record)
-                if record.key in behind and record.living():
-                    what = f"{title(record)} has ended, but this node has not heard how"
-                    raise Refused(f"{what}. Try again later")
-                await reading.read_ahead(record)
-                gaps.note(record, await printing.print_so_far(call, record, streams))
-                reading.on_printed(record)
+            for index, key in enumerate(records.keys):
+                await reading.read_ahead(key)
+                whole = b"" if call.tags_lines else reading.of_success(key)
+                if whole:
+                    call.raw(whole, "O")
+                    gaps.note_whole()
+                else:
+                    unusual.add_from(records, [index])
+                    record = printing.newest(call.core, records[index])
+                    if key in behind and record.living():
+                        what = "has ended, but this node has not heard how"
+                        raise Refused(f"{title(record)} {what}. Try again later")
+                    missing = await printing.print_so_far(call, record, streams)
+                    gaps.note(record, missing)
+                reading.on_printed(key)
                 await call.checkpoint()
         finally:
             code = gaps.report(call)
-    return code
+    return code, unusual

@@ -416,7 +416,7 @@ class Notes:
         retry = await self.replacer(record, counts.tasks)
         if retry is None:
             return False
-        self._unread.on_printed(record)
+        self._unread.on_printed(record.key)
         counts.replace_last(retry)
         await self._unread.expect(lookup.listing(self._call, [retry]))
         return True
@@ -462,7 +462,7 @@ class Notes:
         self._silent = 0 if printer.has_printed else self._silent + 1
         self._avoidances.note(record)
         self.summary.note(record)
-        self._unread.on_printed(record)
+        self._unread.on_printed(record.key)
         self.gaps.note(record, printer.missing)
         if printer.missing:
             self._jobs.add(record.label)

@@ -42,12 +42,18 @@ async def recent_jobs(call: Call, most: str = "30") -> object:
     return [await describe(call, tally, 1) for tally in found]
 
 
-async def job(call: Call, name: str) -> object:
-    """Describe the newest job of a name."""
+async def job(call: Call, name: str, reported: str = "") -> object:
+    """Describe the newest job of a name.
+
+    With more tasks than `reported`, the report is null, since it has to read them all.
+    """
     label = label_of(call, name)
     tally = Tally.of_job(call.core, label)
     keys = await search(call, label, "")
-    report = [] if tally.is_active else await report_of(call, label)
+    report: list[str] | None = []
+    if not tally.is_active:
+        is_long = bool(reported) and len(keys) > number("reported", reported)
+        report = None if is_long else await report_of(call, label)
     shown = await squares(call, keys[:SQUARES_MAX])
     return await describe(call, tally, FAILURES_SHOWN, squares=shown, report=report)
 

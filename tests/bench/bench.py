@@ -42,6 +42,7 @@ from tests.bench import (
     pieces,
     placement_rules,
     pools,
+    queue_sizes,
     real_jobs,
     views,
     work,
@@ -538,6 +539,7 @@ ON_BARE_MACHINES = {
 }
 LONG = {
     "one_machine": lambda: one_machine.measure(options.rounds, PYTHON),
+    "queue_sizes": lambda: queue_sizes.measure(PYTHON),
     "pools": lambda: pools.measure(options.rounds),
     "growth": growth.measure,
     "placement_rules": placement_rules.measure,

@@ -7,6 +7,9 @@ import { action, causeOf, directory, failedOn, jobLink, progress, section, squar
 import { searchedTasks } from "./search.js";
 
 const PAGE_IMAGES = 120; // Each request for more adds so many.
+const REPORTED_TASKS = 2000; // The view of a larger job does not wait for its report.
+
+let lateReport = { job: "", lines: [], isAsked: false };
 
 function thumbnails(images) {
 	return images.length > 0 && html("div.thumbs", {}, images.map(([id, name]) =>
@@ -62,11 +65,24 @@ export function jobEntry(job, images, now, names = []) {
 const report = (lines) => lines.length > 0 && html("div.card.report", { "data-key": "report" },
 	lines.map((line) => html(line.startsWith(" ") ? "p.prose.detail" : "p.prose", {}, line.trim())));
 
+/** Return the latest report that has come for a large job, and ask for it again. */
+function lateReportOf({ name, added }) {
+	const job = path(name, added);
+	if (lateReport.job !== job) lateReport = { job, lines: [], isAsked: false };
+	const late = lateReport;
+	if (!late.isAsked) {
+		late.isAsked = true;
+		request(path("job", name)).then((found) => found.report, () => late.lines)
+			.then((lines) => Object.assign(late, { lines, isAsked: false }));
+	}
+	return late.lines;
+}
+
 export async function job(now, name, state, text, first, mostImages = PAGE_IMAGES) {
 	const most = Number(mostImages);
 	const addressOf = (...choice) => path("job", name, ...choice, most > PAGE_IMAGES ? most : "");
 	const [found, images, [, table]] = await Promise.all([
-		request(path("job", name)),
+		request(path("job", name) + "?reported=" + REPORTED_TASKS),
 		request(path("images", name) + "?most=" + (most + 1)),
 		searchedTasks(now, { job: name, state, text, first }, addressOf)]);
 	const moreImages = "#" + path("job", name, state || "", text || "", first || "", most + PAGE_IMAGES);
@@ -74,7 +90,7 @@ export async function job(now, name, state, text, first, mostImages = PAGE_IMAGE
 	return [
 		html("div.stack", {},
 			html("div.card", {}, jobEntry(found, images.slice(0, most), now.at), images.length > most && html("a", { href: moreImages }, "Show more images")),
-			report(found.report), squares(found.squares, found.colour)),
+			report(found.report || lateReportOf(found)), squares(found.squares, found.colour)),
 		found.failures.length > 0 && section("failures", "Failures", taskTable(found.failures, now.at, {}, true),
 			hidden > 0 && html("p.soft", {}, `${hidden} more failed. The table below has all.`)),
 		section("tasks", "Tasks", html("div.stack", {},

@@ -75,3 +75,12 @@ def test_a_retried_job_yields_its_colour_to_one_that_already_runs():
     assert palette.colours["job0"] == colour
     palette.update(ends, {"new", "job0"}, {"new", "job0"})
     assert palette.colours["new"] == colour != palette.colours["job0"]
+
+
+def test_the_report_on_a_large_job_can_be_left_out():
+    comrade = OfflineComrade()
+    end(comrade, add(comrade, "done"), 900.0)
+    assert view(comrade, "job", "done", "reported=0")["report"] is None
+    report = view(comrade, "job", "done", "reported=1")["report"]
+    assert report[0] == "done has 1 task: 1 done"
+    assert view(comrade, "job", "done")["report"] == report

@@ -468,3 +468,9 @@ def test_a_finished_job_has_its_report_and_its_whole_name(cluster, browser):
     ):
         browser.show(view, text)
         assert browser.run(cut, cells) == []
+
+
+@pytest.mark.slow
+def test_the_report_on_a_large_job_follows_its_view(cluster, browser):
+    cluster.nodes[0].sh("seq 2001 | leoronic_map --name many 'true {}'", timeout=120)
+    browser.show("job/many", "many has 2001 tasks: 2001 done", "tasks by machine")
