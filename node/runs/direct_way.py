@@ -213,10 +213,12 @@ class DirectWay:
         return [entry for entry in entries if entry.kind is Kind.FILE]
 
     def _has_user_changed(self, entry: Entry) -> bool:
-        path = os.path.realpath(os.path.join(self._directory, entry.path))
+        path = os.path.join(self._directory, entry.path)
+        with suppress(OSError):  # Each run asks this of up to a thousand neighbours.
+            if has_size_and_time(os.stat(path), entry.size, entry.time_ns):
+                return False
+        path = os.path.realpath(path)
         status = status_of(path)
-        if status is not None and has_size_and_time(status, entry.size, entry.time_ns):
-            return False
         delivered_ns = self._times.delivered_at(path)
         submitter = self._record.needs.submitter or Submitter()
         if status is not None and sqlite_files.has_log(path):  # Its copy has that too.

@@ -23,7 +23,7 @@ from cluster.scheduling.rules.eligibility import FIT, HISTORY, ROOM, SPEED
 from cluster.scheduling.rules.pairing import Pairing, likeness_of
 from cluster.scheduling.scheduler import Scheduler
 from cluster.scheduling.timing.move_costs import absent_packs
-from cluster.scheduling.timing.ranges import length_for
+from cluster.scheduling.timing.ranges import length_for, share_of
 from cluster.scheduling.waiting_groups import job_for_turns
 from records.needs import File
 from records.record import Phase, Record
@@ -145,7 +145,9 @@ class PrefetchRound:
         pairing = Pairing(scheduler, worker, self._first, self._now)
         if self._awaits_programs(pairing):  # They need the link first.
             return 0
-        return (AHEAD + length_for(pairing) - 1) * worker.cores
+        # Near the end of a job, a faster machine would take the later ones.
+        ahead = min(max(int(share_of(pairing)) - 1, 1), AHEAD)
+        return (ahead + length_for(pairing) - 1) * worker.cores
 
     def _awaits_programs(self, pairing: Pairing) -> bool:
         worker = pairing.worker

@@ -92,7 +92,6 @@ def work_s(pairing: Pairing) -> float:
 
 def length_for(pairing: Pairing) -> int:
     """Return how many tasks a range may have that begins with this one."""
-    context = pairing.context
     worker = pairing.worker
     record = pairing.record
     range_history = worker.range_histories.get(record.label)
@@ -105,6 +104,15 @@ def length_for(pairing: Pairing) -> int:
     most = min(int(range_s / task_s), GROWTH * range_history.ended, LENGTH_MAX)
     if most <= 1:
         return 1
+    share = share_of(pairing)
+    wanted = max(ceil(share / 2), int(SMALL_S / task_s))
+    return max(min(wanted, int(share), most), 1)
+
+
+def share_of(pairing: Pairing) -> float:
+    """Return how many of the waiting tasks like this one fall to a worker's core."""
+    context = pairing.context
+    record = pairing.record
 
     def rate_of(each: Worker) -> float:
         return 1 / context.speeds.pace(
@@ -113,9 +121,7 @@ def length_for(pairing: Pairing) -> int:
 
     total = sum([w.cores * rate_of(w) for w in context.workers.values() if w.is_open])
     waiting_cores = context.groups.waiting(record) * record.needs.cores
-    share = waiting_cores * rate_of(worker) / total
-    wanted = max(ceil(share / 2), int(SMALL_S / task_s))
-    return max(min(wanted, int(share), most), 1)
+    return waiting_cores * rate_of(pairing.worker) / total
 
 
 def followers(head: Pairing, candidates: Iterable[Record], count: int) -> list[Record]:

@@ -183,10 +183,10 @@ class PackService:
             age_s = loop.clock() - began
             session = run.session()
             is_over = not session or age_s > LOOKING_S
-            if sampler and session:
-                await loop.in_thread(sampler.look, session)
             has_shown = is_over or age_s >= LOADED_S or bool(known.files)
             is_due = has_shown and age_s * self._backlog(run) >= SHARED_S
+            if sampler and session:
+                await loop.in_thread(sampler.look, session, not is_due)
             if sampler and (is_over or is_due):
                 seen = await loop.in_thread(sampler.footprint)
                 if await self._learn(run.usage, seen) and is_wanted:
