@@ -168,6 +168,7 @@ class FilePlan:
             unlisted=self._request.variables.get(UNLISTED, ""),
             consent=self.privacy.consent,
             withheld=self.withheld(),
+            nearby=self.nearby,
         )
 
     def named_paths(self) -> Iterator[str]:

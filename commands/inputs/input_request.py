@@ -72,6 +72,7 @@ class InputRequest(NamedTuple):
     can_mount: bool = True  # whether the caller's own machine has views
     copying: Copying = Copying.ALWAYS
     trusts_views: bool = False  # whether the tasks can do without weaker ways
+    lists_on_use: bool = False  # whether a folder's listing may wait until it is used
     shell_pid: str = ""  # of a map's caller; see own_logs.py
     only: Sequence[int] | None = None  # the rows that get tasks, unless all do
     receipts: ReceiptTerms | None = None  # for the tasks of a map

@@ -20,13 +20,14 @@ from commands.software.searches import once_per_text
 from commands.software.survey import Shell, Survey, Surveyor
 from leoronic.shared.file_choice import Reason
 from leoronic.shared.file_status import has_exact_times
-from leoronic.shared.tree import Tree
+from leoronic.shared.tree import Tree, view_root
 from node.software.probing import ENVIRONMENT_MARKS, find_program
 from node.view.caller.indexing import VIEWLESS_ENTRIES_MAX
 
 ROWS_TRIED = 20  # rows searched for servers' addresses; the others are probably alike
-# A compiler's index has at most this many entries. Listing so few costs less than
-# answering a view's requests for them.
+# A compiler's index has at most this many entries, and that of a call that waits has so
+# many aside from its files' folders. Listing so few costs less than answering a view's
+# requests for them.
 LEAN_ENTRIES_MAX = 200
 SETTINGS_MAX = 100  # files that are searched for paths
 _SETTINGS = re.compile(r"(?i)(?:\.(?:ya?ml|json|toml|ini|cfg|env|txt)|conf(?:ig)?|rc)$")
@@ -75,14 +76,18 @@ def survey_of(
         survey = _with_outside(survey, outside, plan, parts)
         claims = claims._replace(spelled=outside.in_code)
     submitter = survey.submitter._replace(lacks_neighbours=plan.is_lean)
+    has_view = request.can_mount and submitter.serves_views
     if plan.may_use_unsent(has_other_code=bool(others)):
         texts = {**code.texts, "": " ".join([*request.commands, *large])}
         words = {word for path, text in texts.items() for word in _words_in(path, text)}
         claims = claims._replace(words=words)
         if plan.is_lean and has_exact_times(os.stat(tree.top)):
             claims = claims._replace(entries_max=LEAN_ENTRIES_MAX)
-        if not (request.can_mount and submitter.serves_views):
+        if not has_view:
             claims = claims._replace(entries_max=VIEWLESS_ENTRIES_MAX)
+    is_served = has_view and site.serves_views and not view_root(tree.top)
+    if request.lists_on_use and is_served and has_exact_times(os.stat(tree.top)):
+        claims = claims._replace(aside_max=LEAN_ENTRIES_MAX)
     claims = claims._replace(keeps_names=stores and site.serves_views)
     survey = survey._replace(submitter=submitter)
     return with_index(survey, site, tree, claims, environ, stores)

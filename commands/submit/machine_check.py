@@ -122,6 +122,15 @@ def has_full_view(call: Call, needs: Needs) -> bool:
     )
 
 
+def has_only_full_views(call: Call) -> bool:
+    """Return whether every machine could see all of the caller's."""
+    own = own_worker(call)
+    return own is not None and all(
+        w.is_trusted and not w.viewless and w.architecture == own.architecture
+        for w in call.core.scheduler.workers.values()
+    )
+
+
 def ways_of(core: Core, needs: Needs) -> dict[str, Way]:
     """Return the way of each machine that may get a task, by its name."""
     if needs.submitter is None:

@@ -98,6 +98,7 @@ async def prepare(call: Call, options: Options, values: Values) -> PreparedCall:
         stdin=given.text,
         shell=shell,
         trusts_views=programs != NODE and _trusts_views(call, options, needs),
+        lists_on_use=programs in (USUAL, MINE) and _lists_on_use(call, options, needs),
     )
     workspace = workspace._replace(stdin=given.file.digest if given.file else "")
     needs = needs._replace(
@@ -175,6 +176,14 @@ def _trusts_views(call: Call, options: Options, needs: Needs) -> bool:
         return False
     is_plain = not (needs.conditions or needs.resources or needs.start)
     return is_plain and machine_check.has_full_view(call, needs)
+
+
+def _lists_on_use(call: Call, options: Options, needs: Needs) -> bool:
+    """Return whether the user stays, and no machine would need dummies of the files."""
+    may_leave = any(each in options for each in ("--no-wait", "--at", "--notify"))
+    if options.verb not in ("run", "map") or may_leave or "--direct" in options:
+        return False
+    return not needs.conditions and machine_check.has_only_full_views(call)
 
 
 def _copying(options: Options) -> Copying:

@@ -14,7 +14,7 @@ from collections import deque
 from contextlib import suppress
 from functools import lru_cache
 from hashlib import blake2b
-from itertools import islice
+from itertools import chain, islice
 from operator import attrgetter
 from typing import Collection, Container, Iterable, Iterator, Mapping
 
@@ -78,6 +78,8 @@ class Claims(NamedTuple):
     keeps_names: bool = False  # see added_names.py
     spelled: Collection[str] = ()  # absolute paths and patterns that only code names
     share: float = 1.0  # the part of its map's rows that these claims are for
+    nearby: Collection[str] = ()  # files that are stored, but not sent
+    aside_max: int = SIGNED_MAX  # entries in the folders without sent or stored files
 
 
 @lru_cache(maxsize=1)
@@ -195,7 +197,7 @@ def make_index(
         found, links = read_names(tree, claims.sent, claims.words, sources)
         found = {path: each for path, each in found.items() if path not in walk.folders}
         names = AddedNames(state).store(found, tree.top) if found.keys() - {TOP} else ""
-        if claims.entries_max < ENTRIES_MAX and not only_top:
+        if min(claims.entries_max, claims.aside_max) < ENTRIES_MAX and not only_top:
             walk.follow(links[:ENTRIES_MAX])
     named = {*walk.targets, *expanded(claims.outside, tree.top, home)}
     if claims.outer is not None:
@@ -366,22 +368,31 @@ class _Walk:
         self._rules = ignore_rules(tree)
 
     def run(self, only_top: bool) -> bool:
-        """List folders up to the limit of entries; return whether all were listed."""
+        """List folders up to the limits of entries; return whether all were listed."""
+        claims = self._claims
         pending = deque([""])
-        room = self._claims.entries_max
+        room, aside_room = claims.entries_max, claims.aside_max
         # Only what is listed can be lent; see lending.py.
-        if ".git" in self._claims.sent:
-            room = max(room, len(self._claims.sent) + len(self._claims.withheld))
+        if ".git" in claims.sent:
+            room = max(room, len(claims.sent) + len(claims.withheld))
+        chosen = chain(claims.sent, claims.withheld, claims.nearby)
+        parents = {path.rpartition("/")[0] for path in chosen}
+        used = {"", *claims.sent}.union(parents, *map(directories_above, parents))
         while pending:
             path = pending.popleft()
+            most = room if path in used else min(room, aside_room)
             try:
-                folder = self._list(path, room, only_top)
+                folder = self._list(path, most, only_top) if most >= 0 else None
             except OSError:  # A task that uses it gets the caller's answer then.
+                continue
+            if folder is None and most < room:
+                aside_room, self._is_whole = -1, False
                 continue
             if folder is None:
                 return False
             self.folders[path] = folder
             room -= len(folder)
+            aside_room -= 0 if path in used else len(folder)
             if only_top:
                 return False
             pending += [

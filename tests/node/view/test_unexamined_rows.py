@@ -110,3 +110,17 @@ def test_a_trace_does_not_cover_a_name_that_it_has_not_examined(tmp_path):
     assert not coverage.gaps([huge.mirror], trace).has_data
     huge.row(8)
     assert coverage.gaps([huge.mirror], trace).has_data
+
+
+def test_an_index_can_leave_out_the_folders_without_chosen_files(tmp_path):
+    top = tmp_path / "work"
+    for folder in "a", "b", "c/in", "d", "e":
+        (top / folder).mkdir(parents=True)
+        for number in range(5):
+            (top / folder / str(number)).touch()
+    tree = Tree(str(top), lambda path: False)
+    claims = indexing.Claims((), {"c/in/1"}, (), nearby={"e/1"})
+    index = indexing.make_index(tree, claims, {}, str(tmp_path))
+    assert index.is_complete and len(index.folders) == 7
+    index = indexing.make_index(tree, claims._replace(aside_max=7), {}, str(tmp_path))
+    assert not index.is_complete and set(index.folders) == {"", "a", "c", "c/in", "e"}

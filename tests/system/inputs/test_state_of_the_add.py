@@ -39,6 +39,25 @@ def test_a_file_that_came_after_the_add_is_absent(caller, place):
     assert caller.check(script + "tar tf b.tgz | sort") == "notes/\nnotes/a\nnotes/b\n"
 
 
+@in_ways(*VIEWS)
+def test_a_call_that_waits_sees_a_folder_that_it_lists_late_as_at_the_add(caller):
+    caller.check("mkdir .z; touch .z/{1..300}; echo 9 >.z/rate; echo 8 >../other")
+    caller.check("ln -s ../../other .z/link; echo 'cat .z/[rl]*; ls .z | wc -l' >s.sh")
+    node = caller.worker.address
+
+    def run_with(change):
+        return caller.sh(f"""
+            leoronic_drain {node} >&2; leoronic_run sh s.sh &
+            until leoronic_get_queue --csv waiting | grep -q s.sh; do sleep 0.05; done
+            {change}; leoronic_undrain {node} >&2; wait $!
+        """)
+
+    assert run_with("touch .z/new")[:2] == (0, "8\n9\n302\n")
+    for change in "echo 7 >.z/rate", "rm .z/rate":
+        code, _, err = run_with(change)
+        assert code == 1 and ".z/rate has changed since the task was added" in err
+
+
 @pytest.mark.extra
 @in_ways(*VIEWS)
 def test_a_folder_that_is_listed_by_names_alone_is_as_at_the_add(caller):
