@@ -24,6 +24,7 @@ from node.disk import PIECE_BYTES, PathLocks, open_unblocked
 
 EARLY_BYTES = PIECE_BYTES  # are read before the first run, and spare most a thread
 TIME_SHARE = 0.05  # of a core, and afterwards of the time that the run has taken
+BYTES_S_MAX = 2e9  # No machine takes these checksums much faster.
 
 
 class HomeChecksums:
@@ -63,7 +64,13 @@ class HomeChecksums:
         return not self._gaps[digest]
 
     def finish(self, digest: str, until: float) -> None:
-        """Read a last piece of a file, or more until a time of the monotonic clock."""
+        """Read a last piece of a file, or more until a time of the monotonic clock.
+
+        The run's core waits meanwhile, so that time is used only if it may be enough.
+        """
+        left = sum(stop - start for start, stop in self._gaps[digest][:])
+        if time.monotonic() + left / BYTES_S_MAX > until:
+            until = 0.0
         self._deadlines[digest] = until
         self._read(digest, until)
 

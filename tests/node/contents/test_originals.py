@@ -1,11 +1,13 @@
 """A user's file as a content: no piece of another version ever leaves."""
 
 import os
+import time
 
 import pytest
 
 from leoronic.shared import file_status
 from node.contents.content_store import ContentStore
+from node.contents.seen_bytes import SeenBytes
 from node.disk import PIECE_BYTES
 from node.errors import FileChanged
 from node.kernel import file_calls
@@ -84,7 +86,8 @@ def test_a_file_that_was_read_without_a_checksum_is_not_replaced_in_doubt(site):
     assert not originals.checks.is_current(reference)
 
 
-def test_a_task_that_ends_at_once_leaves_most_of_its_file_unread(site):
+@pytest.mark.parametrize("spare_s", [0.0, 100.0])
+def test_a_task_that_is_quick_for_its_file_leaves_most_of_it_unread(site, spare_s):
     os.truncate(site.file, 1 << 40)
     snapshot = Snapshot(site.store, str(site.top))
     snapshot.in_place = InputsInPlace(site.store, "node", {"a"}, False)
@@ -92,8 +95,10 @@ def test_a_task_that_ends_at_once_leaves_most_of_its_file_unread(site):
     checksums = HomeChecksums(site.store.originals.checks)
     checksums.add(site.store.originals.locate(digest)[0])
     checksums.start([digest])
-    checksums.finish(digest, until=0.0)
+    checksums.finish(digest, until=time.monotonic() + spare_s)
     assert not checksums.is_whole(digest)
+    seen = site.store.originals.locate(digest)[0].seen
+    assert SeenBytes(seen).size < 256 << 20
 
 
 def test_an_edit_during_a_copy_for_a_task_is_noticed(site):
