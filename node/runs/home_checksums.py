@@ -3,7 +3,8 @@
 Those reads pass the node by, so it reads the files too: their beginning before the
 first run, and the rest in a thread meanwhile. A checksum only saves repeating a task
 after a harmless change of its file's status. So it gets a small share of the task's
-time, and the file of a task that is quick for its size stays partly unread (D23).
+time, and the file of a task that is quick for its size stays partly unread (D23). The
+next run of such a job does not begin them (lent_inputs.py).
 
 Everything here may block.
 """

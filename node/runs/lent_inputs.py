@@ -28,7 +28,7 @@ from node.errors import FileChanged, words
 from node.futures import NEVER
 from node.kernel.file_calls import ask_served_version
 from node.running.interfaces import FinishedRun
-from node.runs.home_checksums import TIME_SHARE, HomeChecksums
+from node.runs.home_checksums import BYTES_S_MAX, EARLY_BYTES, TIME_SHARE, HomeChecksums
 from node.runs.lacks import void_by_touch
 from node.view.entries import AT_CALLER
 from node.view.worker import lending
@@ -105,7 +105,9 @@ class LentInputs:
         unread = (e for e in large if self._references[e.path].seen == "")
         self._served = {entry.path for entry in unread if entry not in self._direct}
         others = self._sampled | self._served
-        self._checksums.start([e.digest for e in found if e.path not in others])
+        if not self._job.outruns_checksums:
+            self._checksums.start([e.digest for e in found if e.path not in others])
+        self._job.outruns_checksums = False  # If this run is void, its repeat has them.
         return self.void_of(first) if self._changed else None
 
     def _read_in_parts(self, record: Record) -> set[str]:
@@ -199,10 +201,14 @@ class LentInputs:
         # Where a file is replaced, a missing checksum may also leave two versions.
         share = TIME_SHARE if used.keys().isdisjoint(written) else 1.0
         until = time.monotonic() + share * run.took_s
-        found = (
+        found = [
             entry
             for path, entry in used.items()
             if path in self._references and path not in self._served
+        ]
+        size = sum(entry.size for entry in found if entry.path not in self._sampled)
+        self._job.outruns_checksums = (
+            size > BYTES_S_MAX * share * run.took_s + EARLY_BYTES
         )
         unfinished = (e for e in found if not self._checksums.is_whole(e.digest))
         for number, entry in enumerate(unfinished):

@@ -79,6 +79,7 @@ class KnownJob:
         self.told: dict[tuple[int, str], dict[str, tuple[str, int]]] = {}
         self.written: set[str] = set()  # lent inputs that its tasks here have touched
         self.rewrites_files = False  # Its tasks write into several existing files.
+        self.outruns_checksums = False  # A run has just done so; see lent_inputs.py.
         self.suits_layers: dict[str, bool] = {}  # by manifest; see input_layers.py
         self.layer_folders: dict[str, set[str]] = {}  # likewise
         self.batch_length = BATCH_FIRST  # the most tasks that its next batch here gets
