@@ -159,6 +159,7 @@ class FilePlan:
 
         `too_large` are the named directories that were left out for their size.
         """
+        withheld = self.withheld()
         return Claims(
             outside=self._selector.named_outside,
             share=self.share,
@@ -167,8 +168,8 @@ class FilePlan:
             unignored=too_large | self._selector.unsent_folders,
             unlisted=self._request.variables.get(UNLISTED, ""),
             consent=self.privacy.consent,
-            withheld=self.withheld(),
-            nearby=self.nearby,
+            withheld=withheld,
+            chosen=(sent - self._folders_nearby) | withheld,
         )
 
     def named_paths(self) -> Iterator[str]:

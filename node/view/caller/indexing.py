@@ -14,7 +14,7 @@ from collections import deque
 from contextlib import suppress
 from functools import lru_cache
 from hashlib import blake2b
-from itertools import chain, islice
+from itertools import islice
 from operator import attrgetter
 from typing import Collection, Container, Iterable, Iterator, Mapping
 
@@ -78,8 +78,8 @@ class Claims(NamedTuple):
     keeps_names: bool = False  # see added_names.py
     spelled: Collection[str] = ()  # absolute paths and patterns that only code names
     share: float = 1.0  # the part of its map's rows that these claims are for
-    nearby: Collection[str] = ()  # files that are stored, but not sent
-    aside_max: int = SIGNED_MAX  # entries in the folders without sent or stored files
+    chosen: Collection[str] = ()  # what the call names or stores
+    aside_max: int = SIGNED_MAX  # entries in the folders that neither are nor have that
 
 
 @lru_cache(maxsize=1)
@@ -375,9 +375,8 @@ class _Walk:
         # Only what is listed can be lent; see lending.py.
         if ".git" in claims.sent:
             room = max(room, len(claims.sent) + len(claims.withheld))
-        chosen = chain(claims.sent, claims.withheld, claims.nearby)
-        parents = {path.rpartition("/")[0] for path in chosen}
-        used = {"", *claims.sent}.union(parents, *map(directories_above, parents))
+        parents = {path.rpartition("/")[0] for path in claims.chosen}
+        used = {"", *claims.chosen}.union(parents, *map(directories_above, parents))
         while pending:
             path = pending.popleft()
             most = room if path in used else min(room, aside_room)

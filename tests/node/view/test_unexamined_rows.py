@@ -119,7 +119,7 @@ def test_an_index_can_leave_out_the_folders_without_chosen_files(tmp_path):
         for number in range(5):
             (top / folder / str(number)).touch()
     tree = Tree(str(top), lambda path: False)
-    claims = indexing.Claims((), {"c/in/1"}, (), nearby={"e/1"})
+    claims = indexing.Claims((), (), (), chosen={"c/in/1", "e"})
     index = indexing.make_index(tree, claims, {}, str(tmp_path))
     assert index.is_complete and len(index.folders) == 7
     index = indexing.make_index(tree, claims._replace(aside_max=7), {}, str(tmp_path))
