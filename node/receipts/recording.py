@@ -177,8 +177,6 @@ class Recorder:
         now = self._disk.look(path)
         if now is None or not now.is_file:
             return False
-        if (path in basis.outputs or path in basis.files) and now[2] > basis.added_ns:
-            return False  # Another task of its call is writing it.
         writes = self._store.writes_at(self._paths.real(path), now)
         own = [(w.reading, w.version) for w in writes if w.line == self._line]
         if path in self._earlier:
@@ -187,7 +185,11 @@ class Recorder:
             return False
         known = [version for _, version in own]
         known += (each.version for each in writes if each.reading is ReadBefore.NO)
-        return not any(self._disk.has(path, version) for version in known)
+        if any(self._disk.has(path, version) for version in known):
+            return False
+        # Another task of its call may be writing it, even since the looks above.
+        is_common = path in basis.outputs or path in basis.files
+        return not (is_common and (self._disk.look(path) or now)[2] > basis.added_ns)
 
     def classify(self, changes: Mapping[str, PathChange]) -> None:
         """Find the results among a run's changes, and add any unseen ones."""
