@@ -34,6 +34,7 @@ MIB = 1 << 20
 DIRECTORY_BYTES_MAX, DIRECTORY_ENTRIES_MAX = 100 * MIB, 10_000
 OUTSIDE_MAX = 4  # directories outside the tree that are reported
 LIST_BYTES_MAX = MIB  # a larger file is not searched for the names of other files
+_BINARY = re.compile(rb"[\x01-\x08]")  # Nor is one with such a byte.
 
 # A system path, such as /etc/hosts, or /tmp, / or ~ itself. Every machine has its own,
 # so a command that names one means the node's.
@@ -378,7 +379,7 @@ class Selector:
         for path in lists:
             with suppress(OSError), open(self.tree.full(path), "rb") as file:
                 data = file.read(LIST_BYTES_MAX + 1)
-                if len(data) <= LIST_BYTES_MAX:
+                if len(data) <= LIST_BYTES_MAX and not _BINARY.search(data):
                     self.add_names(choice, os.fsdecode(data), os.path.dirname(path))
 
     def add_names(self, choice: FileChoice, listing: str, directory: str = "") -> None:

@@ -133,6 +133,14 @@ def test_files_named_in_a_list_are_sent_if_the_command_reads_it_as_one(
     assert sent(tmp_path, "sort list") == ["list"]
 
 
+def test_a_binary_file_is_not_searched_for_names(tmp_path):
+    make(tmp_path, "c")
+    make(tmp_path, "list", text="c\0")
+    make(tmp_path, "photo", text="\x01\nc\n")
+    assert sent(tmp_path, "xargs -0 cat <list") == ["c", "list"]
+    assert sent(tmp_path, "cp photo $(date +%F)") == ["photo"]
+
+
 CODE = ["python3 main.py", "./main.py", "make", "env X=1 timeout 5 python3.11 -m main"]
 CODE += ["bash <main.py", ". main.py", "python3 -c 'import os, main'", "odd main.py"]
 
